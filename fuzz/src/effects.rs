@@ -3,6 +3,8 @@
 use crate::input::{self, Input};
 use crate::memory::within;
 use crate::Seeds;
+use redisraft::link::Aside;
+use redisraft::model::receipts::{effects_length, is_remark, BatchName, Scanner, Tag};
 use redisraft::node::replication::feed::Feed;
 use redisraft::replay::append_only::Replay;
 use redisraft::resp::encode_command;
@@ -29,7 +31,7 @@ pub fn check(data: &[u8]) {
             let length = usize::from(input.u8());
             pattern(input.bytes(length), input.rest());
         }
-        _ => [payload, rewritten].iter().for_each(|check| check(input.rest())),
+        _ => [payload, rewritten, receipts].iter().for_each(|check| check(input.rest())),
     });
 }
 
@@ -48,13 +50,27 @@ fn payload(bytes: &[u8]) {
     }
 }
 
+/// Remarks come after all effects, and the words of a forwarding node are read back.
+fn receipts(bytes: &[u8]) {
+    let length = effects_length(bytes);
+    assert!(length == bytes.len() || is_remark(&bytes[length..]));
+    let (mut remark, mut found) = (Vec::new(), Vec::new());
+    encode_command(&mut remark, &[&b"PING"[..], &[b"raft receipts ", bytes].concat()]);
+    for payload in [bytes, &remark] {
+        Scanner::new(1).read(1, payload, &mut found);
+    }
+    Tag::parse(bytes).into_iter().for_each(|tag| assert_eq!(Tag::parse(&tag.encode()), Some(tag)));
+    BatchName::parse(bytes).into_iter().for_each(|name| assert!(name.to_string().len() <= bytes.len()));
+    Aside::of(bytes, b"nonce");
+}
+
 /// The feed and an append-only file have whole commands, and those without a rule stay as they are and in order.
 fn rewritten(bytes: &[u8]) {
     const REWRITTEN: [&str; 8] =
         ["set", "mset", "hpersist", "hincrby", "hsetex", "xadd", "xidmprecord", "script"];
     // The capture has parsed the commands of an entry, and the server has written them.
     let (mut logged, mut payload) = (input::commands(bytes), Vec::new());
-    logged.retain(|words| !words.is_empty());
+    logged.retain(|words| !words.is_empty() && !(words[0] == b"PING" && words.len() == 2));
     logged.iter().for_each(|words| encode_command(&mut payload, words));
     let keeps_the_others = |output: &[u8], skipped_words: usize| {
         let (written, mut again) = (input::commands(output), Vec::new());

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use redisraft::model::lapses::without_causes;
+use redisraft::model::receipts::is_remark;
 use redisraft::replay::append_only::Replay;
 use redisraft::resp::{encode_command, Effect};
 
@@ -16,9 +17,10 @@ pub struct RespStream {
 }
 
 impl RespStream {
-    /// Writes a command, and before it the `SELECT` it needs. Timestamps and the `SELECT`s of the log are left out.
+    /// Writes a command, and before it the `SELECT` it needs. Timestamps, receipts and the `SELECT`s of the log are left out.
     pub fn write(&mut self, effect: &Effect, output: &mut dyn Write) -> io::Result<()> {
-        if effect.is("SELECT") || effect.is_empty() || crate::time::is_timestamp(effect.bytes) {
+        let is_no_data = crate::time::is_timestamp(effect.bytes) || is_remark(effect.bytes);
+        if effect.is("SELECT") || effect.is_empty() || is_no_data {
             return Ok(());
         }
         self.select(effect.database, output)?;

@@ -223,7 +223,7 @@ impl Count {
     }
 
     fn effects(&mut self, payload: &[u8], index: u64) {
-        let mut walk = effects(payload);
+        let mut walk = effects(&payload[..redisraft::model::receipts::effects_length(payload)]);
         let mut name = Vec::new();
         while let Some(effect) = walk.step() {
             if !self.filter.takes_command(&effect) {

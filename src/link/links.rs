@@ -366,6 +366,11 @@ impl Links {
         self.forwarder.hang_up(client);
     }
 
+    /// Ends the connection of a tagged batch, with an event.
+    pub fn forward_abandon(&mut self, client: u64) {
+        self.forwarder.abandon(client, &mut self.reactor);
+    }
+
     /// Ends the connection that is there for a client, if there is one. No event.
     pub fn forward_end(&mut self, client: u64) {
         self.forwarder.close(client, &mut self.reactor);

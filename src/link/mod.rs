@@ -58,7 +58,7 @@ pub use dial::PeerStats;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
 pub use forwarding::{
-    challenge, proof, proven_secret, BatchOutcome, Forward, Forwarded, ForwardedSession, DECLINED,
+    challenge, proof, proven_secret, Aside, BatchOutcome, Forward, Forwarded, ForwardedSession, DECLINED,
     ONLY_FOR_NODES,
 };
 pub use frame::{Frame, FrameParser, OutFrame};

@@ -4,12 +4,14 @@
 pub mod backups;
 pub mod changes;
 pub mod findings;
+pub mod receipts;
 pub mod replicas;
 pub mod takeover;
 
 use super::address::Addresses;
 use super::capabilities::Capabilities;
 use super::digest::Digest;
+use super::receipts::Logged;
 use super::rollback::{Key, KeyState, Unread};
 use super::settings::Settings;
 use super::shared_config::{Edit, FromServer, ToServer};
@@ -90,6 +92,8 @@ pub enum ToNode {
     ReaderGone {
         client: u64,
     },
+    /// The answer is the `Count` 1 if a key was touched, and otherwise 0.
+    Watched(Ticket, receipts::WatchQuestion),
     /// Tell the peers the job token of this node's restore; empty if it has none.
     Vouch(String),
     /// Rebuild the dataset of this leadership from the snapshot and the log.
@@ -237,6 +241,8 @@ pub enum ToLinks {
     ForwardTo { address: Option<String> },
     /// End the wait of the blocking command on this connection to the leader. The reply is `Forwarded`.
     HangUp { client: u64 },
+    /// Close this connection if its batch is tagged, because the log has its outcome. The reply is `Forwarded`.
+    Abandon { client: u64 },
     /// Close this connection to the leader.
     EndForward { client: u64 },
 }
@@ -320,6 +326,7 @@ pub enum ToMain {
     Heard(Vec<super::tap::Heard>),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
+    Logged(Vec<Logged>),
 }
 
 /// The sequence of an epoch's last mark. All effects of the epoch come before that mark.
@@ -453,6 +460,7 @@ pub struct Bridge {
     pub relay: OnceLock<Relay>,
     pub doubted_backups: backups::Doubted,
     pub findings: findings::SharedFindings,
+    pub receipts: Arc<receipts::SharedReceipts>,
     /// The number of the last follower read that waits for a read index.
     reads_wanted: AtomicU64,
     /// See [`Bridge::lease_until_us`].
@@ -499,6 +507,7 @@ impl Bridge {
             touched: Touched::default(),
             doubted_backups: backups::Doubted::default(),
             findings: Default::default(),
+            receipts: Default::default(),
             reads_wanted: AtomicU64::new(0),
             lease_until_us: AtomicU64::new(0),
             applied: AtomicU64::new(0),
@@ -715,6 +724,15 @@ impl Bridge {
     pub fn tell_main(&self, message: ToMain) {
         self.to_main.push(message);
         self.wake_main();
+    }
+
+    /// Wakes the main thread only for what may end a client's wait. A reply wakes it for the rest.
+    pub fn tell_logged(&self, logged: Vec<Logged>) {
+        let may_wait = logged.iter().all(|it| matches!(it, Logged::Receipt(receipt) if !receipt.is_last));
+        self.to_main.push(ToMain::Logged(logged));
+        if !may_wait {
+            self.wake_main();
+        }
     }
 
     pub fn answer(&self, ticket: Ticket, answer: Answer) {

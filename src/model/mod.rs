@@ -13,6 +13,7 @@ pub mod log_disk;
 pub mod members;
 pub mod node_role;
 pub mod origin;
+pub mod receipts;
 pub mod rollback;
 pub mod settings;
 pub mod setup;

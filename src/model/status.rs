@@ -287,6 +287,8 @@ pub struct Status {
     /// 0 before the node has an id.
     pub node_id: NodeId,
     pub node_role: NodeRole,
+    /// No member is known to be of a release before receipts, whose `RAFT.CHANGES` would show them.
+    pub leader_gives_receipts: bool,
     /// Why this node's server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
     /// One line about two processes that have one id; empty while none are known.
@@ -377,6 +379,8 @@ pub struct GateStats {
     pub lease_left_us: u64,
     pub proxy_reqs: u64,
     pub proxy_failed_reqs: u64,
+    pub proxy_recovered_reqs: u64,
+    pub proxy_resent_reqs: u64,
     pub proxy_outstanding_reqs: u64,
     /// From executed to answered.
     pub held: Option<Latency>,

@@ -62,6 +62,10 @@ impl Words {
         }
         self.is_all |= self.hashes.len() > MAX_WORDS;
     }
+
+    fn are_all(&self, foreign: &FxHashSet<Vec<u8>>) -> bool {
+        self.is_all || self.commands.iter().any(|name| foreign.contains(name))
+    }
 }
 
 /// The last batch that has touched each key.
@@ -100,6 +104,11 @@ impl Touched {
         self.lock().foreign.extend(names);
     }
 
+    /// The hashes of the keys that these effects may have changed, or `None` if that may be any key.
+    pub fn keys_of<'w>(&self, words: &'w Words) -> Option<&'w [u64]> {
+        (!words.are_all(&self.lock().foreign)).then_some(&words.hashes)
+    }
+
     /// Records batch `sequence`, and forgets what it can of those up to `committed`. Returns whether a reply has
     /// waited for that.
     #[must_use]
@@ -110,7 +119,7 @@ impl Touched {
             table.old.batches.shrink_to(4 * table.young.batches.len().max(256));
             std::mem::swap(&mut table.old, &mut table.young);
         }
-        match words.is_all || words.commands.iter().any(|name| table.foreign.contains(name)) {
+        match words.are_all(&table.foreign) {
             true => table.all = sequence,
             false => table.young.batches.extend(words.hashes.iter().map(|hash| (*hash, sequence))),
         }

@@ -148,6 +148,8 @@ pub struct Node {
     backups: timeline::backups::Backups,
     readers: timeline::changes::Readers,
     taps: timeline::taps::Taps,
+    receipts: timeline::receipts::ReceiptReader,
+    watches: timeline::watches::Watches,
     reports: Reports,
     /// Why the core refused the last proposal, if it did.
     refused: Option<Refusal>,
@@ -209,11 +211,14 @@ impl Node {
             backups: Default::default(),
             readers: Default::default(),
             taps: Default::default(),
+            receipts: timeline::receipts::ReceiptReader::new(start.seed),
+            watches: Default::default(),
             reports: Reports::default(),
             refused: None,
             committed: 0,
             outputs: Vec::new(),
         };
+        world.bridge().receipts.set_origin(start.seed);
         node.committed = node.raft.commit();
         node.sharing_committed(world);
         if let Some(about) = node.snapshots.newest.clone() {
@@ -400,6 +405,8 @@ impl Node {
         // After the read indexes, which readers (E2) and logins (N16) wait for.
         self.pump_readers(world)?;
         self.confirm_logins(world);
+        // Before the purge, which would take entries that are not read yet, and before the release.
+        self.pump_receipts(world)?;
 
         // No snapshot is made while one is being received, so a finished or useless reception ends first. The server forks
         // for one thing at a time, and a snapshot takes precedence over a digest.
@@ -435,6 +442,8 @@ impl Node {
             self.repair.deadline_us(),
             self.readers.deadline_us(),
             self.taps.deadline_us(),
+            self.receipts.deadline_us(),
+            self.watches.deadline_us(),
             self.reports.deadline_us(),
         ];
         deadlines.into_iter().fold(self.raft.next_deadline_us(), u64::min)

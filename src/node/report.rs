@@ -234,6 +234,7 @@ impl Node {
             leader_id: leader,
             leader_is_silent: self.peers.leader_is_silent(),
             leader_addr: self.address_of_leader(),
+            leader_gives_receipts: self.all_know_receipts(world),
             members: self.member_statuses(world),
             former_voters: self.former_voters(),
             log: self.log_status(world),

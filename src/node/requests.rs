@@ -24,6 +24,7 @@ impl Node {
                 self.readers.forget(client);
                 self.taps.forget(client);
             }
+            ToNode::Watched(ticket, question) => self.watches.ask(ticket, question),
             ToNode::Vouch(job_token) => self.on_vouch(world, job_token),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),
             ToNode::ValuesRead { attempt, values, unseen } => self.on_values(world, attempt, values, unseen),
@@ -69,6 +70,7 @@ pub fn without_node(bridge: &Bridge, request: &ToNode) {
         ToNode::Changes(call, _) | ToNode::Tap(call, _) => {
             bridge.tell_main(ToMain::Changes(*call, changes::ChangesOutcome::NoNode))
         }
+        ToNode::Watched(ticket, _) => bridge.answer(*ticket, Answer::NoLeader),
         _ => {}
     }
 }

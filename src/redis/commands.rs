@@ -182,8 +182,11 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         ctx.reply_error("ERR RAFT.MARK is part of the replication stream")
     })?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
-    create(ctx, c"RAFT.FORWARD", flags, |ctx, words| {
-        forwarding::forward_command(ctx, get().serving, words, get().admin.sharing.is_in_the_log())
+    create(ctx, c"RAFT.FORWARD", flags, |ctx, words| match words {
+        [_, verb, index, keys @ ..] if verb.bytes() == crate::server::forwarding::SINCE => {
+            admin::watches::since_command(ctx, get().admin, index, keys)
+        }
+        _ => forwarding::forward_command(ctx, get().serving, words, get().admin.sharing.is_in_the_log()),
     })?;
     administrative(ctx, c"RAFT.TAP", |ctx, words| admin::changes::tap_command(ctx, get().admin, words))?;
     let flags = c"no-auth may-replicate no-monitor no-slowlog allow-stale deny-script";

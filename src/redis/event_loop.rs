@@ -143,6 +143,9 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.follower.answered(&mut forwarding::host(state.serving), forwarded)
         }
+        ToMain::Logged(logged) => {
+            state.serving.forwarding.follower.logged(&mut forwarding::host(state.serving), logged)
+        }
         ToMain::Answer { ticket, answer } => state.admin.tickets.receive(ctx, &mut host, ticket, answer),
     }
 }
@@ -178,7 +181,8 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     let server = ThisServer { ctx, state: state.admin };
     let forked = forked.or_else(|| state.state_reader.read_if_due(&server, epoch, &serving.bridge));
     let forked = forked.or_else(|| state.digester.slicer.read_if_due(ctx, epoch));
-    serving.gate.before_sleep(ctx, &serving.bridge, forked);
+    let log_receipts = || serving.forwarding.nodes.end_turn(&mut forwarding::host(serving));
+    serving.gate.before_sleep(ctx, &serving.bridge, forked, log_receipts);
     serving.follower_reads.tell(&serving.bridge);
     // The server reads its users after it has loaded its modules, and before it serves any client.
     if !state.has_begun.replace(true) {

@@ -138,6 +138,7 @@ impl roles::Host for Host<'_> {
         let Host { ctx, state } = *self;
         signals::set_leading(false);
         state.serving.gate.fail(ctx, &state.serving.foreign.find_delayed(ctx, state.serving));
+        state.serving.forwarding.adopt_transactions(&mut forwarding::host(state.serving));
         send_away::step_down(ctx, state.serving);
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
         send_away::close_clients(ctx, &['x'], 0);
@@ -188,7 +189,12 @@ impl roles::Host for Host<'_> {
     }
 
     fn seal(&mut self) -> bool {
-        self.state.serving.gate.try_seal()
+        let serving = self.state.serving;
+        let is_sealed = serving.gate.try_seal();
+        if is_sealed {
+            serving.forwarding.adopt_transactions(&mut forwarding::host(serving));
+        }
+        is_sealed
     }
 
     fn unseal(&mut self) -> bool {

@@ -10,6 +10,9 @@ pub struct Client {
     pub input_bytes: usize,
     /// The first of these alone.
     pub unread_bytes: usize,
+    /// The number of its queued commands, if it is in a transaction.
+    pub queued: Option<usize>,
+    pub speaks_resp3: bool,
 }
 
 impl Client {
@@ -26,6 +29,8 @@ impl Client {
                 .iter()
                 .map(|name| field(name).parse().unwrap_or(0))
                 .fold(0, usize::saturating_add),
+            queued: field("multi=").parse().ok(),
+            speaks_resp3: field("resp=") == "3",
         })
     }
 }

@@ -154,7 +154,7 @@ impl Clients {
     #[inline]
     pub fn get(&self, id: u64) -> Client {
         let client = self.records.borrow().get(&id).map_or_else(Client::default, |record| record.client);
-        Client { watches: client.watches || id <= self.unseen_watchers.get(), ..client }
+        Client { watches: client.watches || self.is_suspected(id), ..client }
     }
 
     pub fn change<T>(&self, id: u64, change: impl FnOnce(&mut Client) -> T) -> T {
@@ -204,6 +204,10 @@ impl Clients {
     /// Any client up to this id may watch keys.
     pub fn suspect_watchers(&self, newest: u64) {
         self.unseen_watchers.set(newest);
+    }
+
+    pub fn is_suspected(&self, id: u64) -> bool {
+        id <= self.unseen_watchers.get()
     }
 
     /// The client has disconnected.

@@ -25,6 +25,7 @@ fn request(client: u64, number: u64, address: &str) -> Forward {
         forwarded_session,
         commands,
         continues: false,
+        tag: None,
     }
 }
 

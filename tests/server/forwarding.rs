@@ -10,16 +10,16 @@ use cluster::{encode, holds_within, millis, seconds, serial, wait_for, Cluster, 
 use redisraft::link::{proof, ForwardedSession, PeerIdentity, ONLY_FOR_NODES};
 
 /// Sends the commands in one piece.
-fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {
+pub fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {
     let encoded = lines.iter().flat_map(|line| encode(&line.as_ref().split(' ').collect::<Vec<_>>()));
     connection.send_raw(&encoded.collect::<Vec<u8>>()).unwrap();
 }
 
-fn receive_all(connection: &mut Connection, count: usize) -> Vec<String> {
+pub fn receive_all(connection: &mut Connection, count: usize) -> Vec<String> {
     (0..count).map(|_| connection.receive().unwrap().text()).collect()
 }
 
-fn wait_outstanding(cluster: &Cluster, node: usize, count: i64) {
+pub fn wait_outstanding(cluster: &Cluster, node: usize, count: i64) {
     wait_for("forwarded commands", seconds(60), || {
         cluster.number(node, "raft_proxy_outstanding_reqs") == count
     });
@@ -241,9 +241,8 @@ fn keys_that_the_former_leader_watches_are_not_forgotten() {
     });
     cluster.transfer_from(leader);
     assert!(cluster.client().run("SET k 6").is_ok());
-    // Its server may know of the change by now, or not, and the leader knows nothing of the watch.
-    let multi = connection.call(&["MULTI"]);
-    assert!(multi.is_err(), "{multi:?}");
+    assert!(connection.run("MULTI").is_ok());
+    assert_eq!(connection.run("EXEC"), Value::Nil);
     others.iter_mut().for_each(|other| assert!(other.run("MULTI").is_ok(), "this client watches nothing"));
 }
 
@@ -403,9 +402,10 @@ fn nothing_answered_is_lost_when_the_leader_dies() {
         cluster.kill(leader);
         cluster.leader();
     });
-    assert!(closed <= 6, "once each at most: {closed}");
-    assert!(bystander.call(&["SET", "alone", "1"]).is_err(), "its transaction went with the leader");
+    assert_eq!(closed, 0);
+    assert_eq!(bystander.run("SET alone 1").text(), "QUEUED");
     assert_eq!(cluster.client().run("GET alone"), Value::Nil);
+    assert_eq!(bystander.run("EXEC").text(), "OK");
 }
 
 #[test]
@@ -450,16 +450,15 @@ fn a_leader_that_stands_still_keeps_nobody_waiting() {
     // Nothing is sent to a leader that has missed two heartbeats, so the follower expects few until the command has left.
     assert!(connection.run("CONFIG SET raft.request-timeout 4000").is_ok());
     cluster.server(leader).pause();
-    connection.send(&["SET", "k", "2"]).unwrap();
+    connection.send(&["INCR", "k"]).unwrap();
     wait_outstanding(&cluster, follower, 1);
     for node in cluster.running() {
         for setting in ["request-timeout 100", "election-timeout 1000"] {
             assert!(cluster.connect(node).run(&format!("CONFIG SET raft.{setting}")).is_ok(), "{setting}");
         }
     }
-    assert!(connection.receive().is_err(), "closed, as nobody knows whether it was executed");
-    let mut connection = cluster.connect(follower);
-    assert!(connection.run("SET k 3").is_ok());
+    assert_eq!(connection.receive().unwrap().integer(), 2);
+    assert_eq!(connection.run("INCR k").integer(), 3);
     cluster.server(leader).resume();
     // It may close a connection or two before it knows that another node leads.
     let read = || cluster.connect(leader).call(&["GET", "k"]);
@@ -638,10 +637,7 @@ fn no_reply_is_sent_behind_one_that_is_lost_with_the_leader() {
     send_all(&mut connection, &["INCR a", "PING"]);
     wait_outstanding(&cluster, follower, 1);
     cluster.kill(leader);
-    // Only if the command had not left this node yet does the next leader execute it.
-    if let Ok(reply) = connection.receive() {
-        assert_eq!(reply.text(), "2");
-    }
+    assert_eq!(receive_all(&mut connection, 2), ["2", "PONG"]);
 }
 
 #[test]

@@ -56,6 +56,7 @@ mod pipelines;
 mod plain_server;
 mod readonly;
 mod reads;
+mod receipts;
 mod recordings;
 mod recover;
 mod released;

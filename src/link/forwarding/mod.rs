@@ -4,11 +4,13 @@
 //! opened with its first command, proves for whom it speaks (`proof.rs`), and then carries one batch of commands at a time.
 //! The server keeps a queued transaction and watched keys as those of that connection.
 
+mod answers;
 mod former_leaders;
 mod names;
 mod proof;
 mod session;
 
+pub use answers::Aside;
 pub use proof::{challenge, proof, proven_secret, ForwardedSession};
 
 use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
@@ -51,6 +53,8 @@ pub struct Forward {
     pub commands: Vec<Bytes>,
     /// The batch continues a transaction, so a new connection cannot carry it.
     pub continues: bool,
+    /// The word before the first command, for a server that gives receipts.
+    pub tag: Option<Bytes>,
 }
 
 /// A report on batch `number` of a client.
@@ -61,11 +65,13 @@ pub struct Forwarded {
     pub outcome: BatchOutcome,
 }
 
-/// Every outcome but `Replies` is about all unanswered commands of the batch, and ends the connection.
+/// Every outcome but `Replies` and `Note` is about all unanswered commands of the batch, and ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
     /// The server's replies to the next commands, as they came.
     Replies(Vec<Bytes>),
+    /// The server's note on the first unanswered command.
+    Note(Vec<Bytes>),
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
     Elsewhere { stream_ids: Vec<Bytes> },
     /// The node's settings or its release do not allow forwarding in this session.
@@ -76,6 +82,10 @@ pub enum BatchOutcome {
     NotSent(String),
     /// The connection ended before the replies came. Any of the commands may have been executed.
     Unknown(String),
+    /// The same for a batch that was sent with its tag, so the log will tell. `nonce` is that of the connection.
+    InDoubt { nonce: Bytes },
+    /// The log has told that none of the commands has had an effect, or will have one.
+    WithoutEffect,
 }
 
 /// Invariants: `clients` has the token of each connection that has a socket. A connection that has no command under way, or
@@ -164,7 +174,7 @@ impl Forwarder {
     pub fn send(&mut self, request: Forward, reactor: &mut Reactor, now: Instant) {
         let (client, number) = (request.client, request.number);
         let found = self.connections.get_mut(&client).filter(|found| found.address == request.address);
-        let is_usable = found.is_some_and(|found| found.session.is_usable(reactor));
+        let is_usable = found.is_some_and(|found| found.session.is_usable(&request, reactor));
         let deadline = now + self.connect_timeout;
         if is_usable {
             let connection = self.connections.get_mut(&client).expect("found above");
@@ -417,6 +427,12 @@ impl Forwarder {
             reactor.events.push(event(client, number, outcome));
         }
         self.close(client, reactor);
+    }
+
+    pub fn abandon(&mut self, client: u64, reactor: &mut Reactor) {
+        if self.connections.get(&client).is_some_and(|connection| !connection.session.lacks_receipts()) {
+            self.give_up(client, Failure::Broken("a later term has begun".into()), reactor);
+        }
     }
 
     pub fn hang_up(&self, client: u64) {

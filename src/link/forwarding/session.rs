@@ -1,23 +1,25 @@
 //! The protocol on one connection to the leader's server.
 //!
 //! ```text
-//!   RAFT.FORWARD PIPELINE                       -> <nonce>
+//!   RAFT.FORWARD RECEIPTS|PIPELINE              -> <nonce>
 //!   RAFT.FORWARD <user> <database> <proof>      -> +OK          (again when user, database or secret change)
 //!   HELLO <version>                             -> ..           (when the protocol changes)
 //!   CLIENT NO-TOUCH on|off                      -> ..           (when that changes; older servers refuse it)
-//!   <command> <command> ..                      -> <reply> <reply> ..
+//!   [<tag>] <command> <command> ..              -> <reply> <reply> ..
 //! ```
 //!
-//! By accepting `PIPELINE` the server promises to execute nothing behind a command that it has redirected. A server of the first
-//! release refuses that word. It is asked again without it, and is sent one command at a time.
+//! By accepting `PIPELINE` the server promises to execute nothing behind a command that it has redirected. By accepting
+//! `RECEIPTS` it promises that too, and understands tags. A server of an earlier release refuses these words, and is asked for less.
+//! That of the first release is sent one command at a time.
 
+use super::answers::Aside;
 use super::proof::{proof, ForwardedSession};
 use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
 use crate::link::socket::{Filled, Socket};
 use crate::link::{BatchOutcome, Forward, PeerIdentity};
-use crate::resp::{encode_command, parse_reply, Reply, ReplyEnd, RespError};
+use crate::resp::{encode_command, parse_reply, write_array_header, write_bulk, Reply, ReplyEnd, RespError};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
 use std::io;
@@ -42,8 +44,18 @@ pub(super) struct Session {
     /// How many commands of the batch were put into the output, and how many are answered.
     sent: usize,
     answered: usize,
-    is_pipelined: bool,
+    service: Service,
+    /// The server was asked for receipts, whatever it has answered.
+    has_asked: bool,
     reply: ReplyEnd,
+}
+
+/// What the server is asked for, or has promised.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Service {
+    Single,
+    Pipeline,
+    Receipts,
 }
 
 /// The next thing that a session waits for.
@@ -98,7 +110,8 @@ impl Session {
             request: Some(request),
             sent: 0,
             answered: 0,
-            is_pipelined: true,
+            service: Service::Pipeline,
+            has_asked: false,
             reply: ReplyEnd::default(),
         }
     }
@@ -109,7 +122,7 @@ impl Session {
 
     /// Gives the socket up. The handshake begins anew with the next one.
     pub fn disconnect(&mut self) -> Option<Socket> {
-        (self.step, self.forwarded_session, self.is_pipelined) = (Step::Connection, None, true);
+        (self.step, self.forwarded_session) = (Step::Connection, None);
         self.socket.take()
     }
 
@@ -123,9 +136,18 @@ impl Session {
         Some((self.request.as_ref()?.node, socket.token))
     }
 
-    /// Whether the session is idle, and the server has not closed the connection meanwhile.
-    pub fn is_usable(&mut self, reactor: &mut Reactor) -> bool {
-        if self.step != Step::Command {
+    /// Whether commands are under way of which the log will not tell.
+    pub fn lacks_receipts(&self) -> bool {
+        self.step == Step::Reply && self.tag().is_none()
+    }
+
+    fn tag(&self) -> Option<&Bytes> {
+        self.request.as_ref()?.tag.as_ref().filter(|_| self.service == Service::Receipts)
+    }
+
+    /// Whether the session is idle and fit for `request`, and the server has not closed the connection meanwhile.
+    pub fn is_usable(&mut self, request: &Forward, reactor: &mut Reactor) -> bool {
+        if self.step != Step::Command || request.tag.is_some() && !self.has_asked && !request.continues {
             return false;
         }
         let socket = self.socket();
@@ -157,7 +179,8 @@ impl Session {
                 return Ok(());
             }
             socket.set_options(SILENCE)?;
-            self.say(&[b"RAFT.FORWARD", b"PIPELINE"], Step::Nonce);
+            self.has_asked = self.request.as_ref().is_some_and(|request| request.tag.is_some());
+            self.ask_for(if self.has_asked { Service::Receipts } else { Service::Pipeline });
         }
         let socket = self.socket();
         let before = socket.received_bytes;
@@ -173,12 +196,17 @@ impl Session {
 
     /// The outcome of the batch under way, if there is one, when the connection ends.
     pub fn conclude(&mut self, failure: Failure) -> Option<(u64, BatchOutcome)> {
+        let is_tagged = self.tag().is_some();
         let request = self.request.take()?;
         // A server does not execute the beginning of a command.
         let is_sent =
             self.step == Step::Reply && (self.sent - self.answered > 1 || self.socket().output.is_empty());
         let outcome = match failure {
             Failure::Answered(outcome) => outcome,
+            Failure::Broken(reason) if is_sent && is_tagged => {
+                log::debug!("lost the connection of forwarded batch {}: {reason}", request.number);
+                BatchOutcome::InDoubt { nonce: Bytes::copy_from_slice(&self.nonce) }
+            }
             Failure::Broken(reason) if is_sent => BatchOutcome::Unknown(reason),
             Failure::Broken(reason) => BatchOutcome::NotSent(reason),
         };
@@ -196,6 +224,15 @@ impl Session {
         self.step = step;
     }
 
+    fn ask_for(&mut self, service: Service) {
+        self.service = service;
+        match service {
+            Service::Single => self.say(&[b"RAFT.FORWARD"], Step::Nonce),
+            Service::Pipeline => self.say(&[b"RAFT.FORWARD", b"PIPELINE"], Step::Nonce),
+            Service::Receipts => self.say(&[b"RAFT.FORWARD", b"RECEIPTS"], Step::Nonce),
+        }
+    }
+
     /// Goes as far as the answers in the input allow.
     fn listen(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
         loop {
@@ -206,26 +243,32 @@ impl Session {
                 Step::Command => return Err(Failure::Broken("an answer without a question".into())),
                 Step::Reply => {
                     let mut replies = Vec::with_capacity(self.sent - self.answered);
-                    let result = self.take_replies(&mut replies);
-                    if replies.is_empty() {
-                        return result;
+                    let aside = self.take_replies(&mut replies);
+                    let Forward { client, number, .. } =
+                        *self.request.as_ref().expect("its replies are awaited");
+                    let has_replies = !replies.is_empty();
+                    if has_replies {
+                        reactor.events.push(event(client, number, BatchOutcome::Replies(replies)));
                     }
-                    let request = self.request.as_ref().expect("its replies are awaited");
-                    reactor.events.push(event(
-                        request.client,
-                        request.number,
-                        BatchOutcome::Replies(replies),
-                    ));
-                    result?;
-                    self.send_commands();
+                    match aside? {
+                        Some(Aside::Redirection(stream_ids)) => {
+                            return Err(Failure::Answered(BatchOutcome::Elsewhere { stream_ids }))
+                        }
+                        Some(Aside::Note(words)) => {
+                            reactor.events.push(event(client, number, BatchOutcome::Note(words)))
+                        }
+                        None if has_replies => self.send_commands(),
+                        None => return Ok(()),
+                    }
                 }
                 _ => {
                     let Some((reply, length)) = parse_answer(step, input)? else { return Ok(()) };
                     input.advance(length);
                     let is_unknown =
                         matches!(&reply, Reply::Error(text) if text.starts_with("ERR wrong number"));
-                    if step == Step::Nonce && is_unknown && std::mem::take(&mut self.is_pipelined) {
-                        self.say(&[b"RAFT.FORWARD"], Step::Nonce);
+                    if step == Step::Nonce && is_unknown && self.service != Service::Single {
+                        let has_refused_receipts = self.service == Service::Receipts;
+                        self.ask_for(if has_refused_receipts { Service::Pipeline } else { Service::Single });
                         continue;
                     }
                     // A rotation may have ended while the proof was on its way.
@@ -243,20 +286,21 @@ impl Session {
         }
     }
 
-    fn take_replies(&mut self, replies: &mut Vec<Bytes>) -> Result<(), Failure> {
+    /// Takes the replies up to the first answer that is none, and returns that.
+    fn take_replies(&mut self, replies: &mut Vec<Bytes>) -> Result<Option<Aside>, Failure> {
         let input = &mut self.socket.as_mut().expect("it is connected").input;
         while self.answered < self.sent {
             let Some(length) = self.reply.find(input)? else { break };
             self.reply = ReplyEnd::default();
             // The buffer goes with the last reply, so that an idle connection keeps no large one.
             let reply = if length == input.len() { std::mem::take(input) } else { input.split_to(length) };
-            if let Some(stream_ids) = redirection(&reply, &self.nonce) {
-                return Err(Failure::Answered(BatchOutcome::Elsewhere { stream_ids }));
+            if let Some(aside) = Aside::of(&reply, &self.nonce) {
+                return Ok(Some(aside));
             }
             self.answered += 1;
             replies.push(reply.freeze());
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Sends as many commands as the server takes at a time, or ends the batch if all are answered.
@@ -266,11 +310,15 @@ impl Session {
             (self.request, self.step, self.sent, self.answered) = (None, Step::Command, 0, 0);
             return;
         }
-        let end = if self.is_pipelined { commands.len() } else { self.answered + 1 };
+        let end = if self.service == Service::Single { self.answered + 1 } else { commands.len() };
+        let mut tag = self.tag().filter(|_| self.sent == 0).cloned();
         let output = &mut self.socket.as_mut().expect("it is connected").output;
         for command in &commands[self.sent..end] {
             self.is_queuing = is_queuing_after(command).unwrap_or(self.is_queuing);
-            output.push(command.clone());
+            match tag.take() {
+                Some(tag) => tagged(&tag, command).into_iter().for_each(|piece| output.push(piece)),
+                None => output.push(command.clone()),
+            }
         }
         (self.step, self.sent) = (Step::Reply, end);
     }
@@ -285,7 +333,8 @@ impl Session {
             }
             (_, Reply::Error(text)) if text.starts_with(ONLY_FOR_NODES) => return Err(Failure::Broken(text)),
             (_, Reply::Error(text)) => {
-                let is_declined = text == DECLINED || wanted.is_publisher() && !self.is_pipelined;
+                let is_declined =
+                    text == DECLINED || wanted.is_publisher() && self.service == Service::Single;
                 return Err(Failure::Answered(if is_declined {
                     BatchOutcome::Declined
                 } else {
@@ -363,11 +412,14 @@ fn is_queuing_after(command: &[u8]) -> Option<bool> {
     }
 }
 
-/// Returns the ids of `-MOVED <slot> <address> [<id> ..] <nonce>`. Without the nonce the error is a script's own.
-fn redirection(reply: &[u8], nonce: &[u8]) -> Option<Vec<Bytes>> {
-    let words =
-        reply.strip_prefix(b"-MOVED ")?.strip_suffix(b"\r\n")?.strip_suffix(nonce)?.strip_suffix(b" ")?;
-    Some(words.split(|byte| *byte == b' ').skip(2).map(Bytes::copy_from_slice).collect())
+/// The pieces of `command` with `tag` as its first word.
+fn tagged(tag: &[u8], command: &Bytes) -> [Bytes; 2] {
+    let line = command.iter().position(|byte| *byte == b'\r').expect("a command begins with its count");
+    let count: usize = crate::text::number(&command[1..line]).expect("a command begins with its count");
+    let mut head = BytesMut::with_capacity(tag.len() + 32);
+    write_array_header(&mut head, count + 1);
+    write_bulk(&mut head, tag);
+    [head.freeze(), command.slice(line + 2..)]
 }
 
 /// Parses a reply of the handshake. Of the reply to `HELLO`, which may be RESP3, only an error counts.

@@ -10,6 +10,9 @@
 //! whichever database the stream has selected, so the log can be replayed from any entry. The effects of a move of slots
 //! are marked (`moves.rs`).
 //!
+//! While forwarded commands get receipts, an entry ends at each mark and nowhere else, unless it grows too long. The receipts
+//! go to its end (T1 of `model/receipts.rs`).
+//!
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.
 
@@ -17,9 +20,10 @@ use super::causes::{self, Causes};
 use super::moves::{self, HiddenSlots};
 use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
 use crate::model::bridge::FINAL_SEQUENCE;
+use crate::model::receipts::{is_remark, split_remark};
 use crate::model::touched::is_message;
 use crate::model::touched::Words;
-use crate::node::limits::ENTRY_TARGET_BYTES;
+use crate::node::limits::{ENTRY_TARGET_BYTES, WHOLE_TURN_BYTES};
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, Range};
@@ -110,6 +114,15 @@ pub struct Capture {
     touched: Vec<(u64, Words)>,
     /// See [`Capture::take_has_message`].
     has_message: bool,
+    keeps_turns_whole: bool,
+    /// The last mark of the leadership has been read.
+    is_over: bool,
+    /// The receipts for the end of the entry.
+    remarks: Vec<u8>,
+    /// The present turn has filled an entry. It is named by the offset at which that ended.
+    split_turn: Option<u64>,
+    /// See [`Capture::passed_offset`].
+    passed_offset: u64,
     args: Vec<Range<usize>>,
 }
 
@@ -123,6 +136,7 @@ enum Command {
     Snapshot(Mark, u64),
     HiddenSlots,
     Lapse,
+    Receipts,
     Skip,
 }
 
@@ -145,6 +159,11 @@ impl Capture {
             words: Words::default(),
             touched: Vec::new(),
             has_message: false,
+            keeps_turns_whole: false,
+            is_over: false,
+            remarks: Vec::new(),
+            split_turn: None,
+            passed_offset: offset,
             args: Vec::new(),
         }
     }
@@ -155,7 +174,16 @@ impl Capture {
 
     /// Whether everything consumed has been returned as a piece.
     pub fn is_empty(&self) -> bool {
-        self.entry.is_empty() && self.marks.is_empty() && self.unfinished.is_none()
+        self.entry.is_empty() && self.marks.is_empty() && self.remarks.is_empty() && self.unfinished.is_none()
+    }
+
+    /// All effects up to this offset have been returned as pieces.
+    pub fn passed_offset(&self) -> u64 {
+        self.passed_offset
+    }
+
+    pub fn keep_turns_whole(&mut self, keeps: bool) {
+        self.keeps_turns_whole = keeps && !self.is_over;
     }
 
     /// Returns the batches whose marks were read since the last call, each with the words of its effects.
@@ -169,9 +197,15 @@ impl Capture {
         std::mem::replace(&mut self.has_message, is_open)
     }
 
-    fn end_batch(&mut self, mark: Mark) {
+    fn end_batch(&mut self, mark: Mark, pieces: &mut Vec<Piece>) {
         self.causes.end_batch();
         self.marks.push(mark);
+        if self.keeps_turns_whole {
+            self.remarks.extend(self.split_turn.take().iter().flat_map(|turn| split_remark(*turn, true)));
+            self.close_entry(pieces);
+        }
+        self.is_over |= mark.sequence == FINAL_SEQUENCE;
+        self.keeps_turns_whole &= !self.is_over;
         if mark.sequence != FINAL_SEQUENCE {
             self.touched.push((mark.sequence, std::mem::take(&mut self.words)));
         }
@@ -200,16 +234,32 @@ impl Capture {
                 Ok(used) => {
                     at += used;
                     self.offset += used as u64;
+                    self.note_passed();
                 }
                 Err(error) => break Err(error),
             }
         };
         self.args = args;
-        if self.is_between_units() {
+        if self.is_between_units() && !self.keeps_turns_whole {
             self.close_entry(pieces);
+            self.note_passed();
         }
         self.sum_up();
         result
+    }
+
+    fn note_passed(&mut self) {
+        if self.is_empty() {
+            self.passed_offset = self.offset;
+        }
+    }
+
+    /// Ends the entry of a turn that is too long, before its next command or transaction.
+    fn split_if_too_long(&mut self, pieces: &mut Vec<Piece>) {
+        if self.keeps_turns_whole && !self.in_transaction && self.entry.len() >= WHOLE_TURN_BYTES {
+            self.remarks.extend(split_remark(*self.split_turn.get_or_insert(self.offset), false));
+            self.close_entry(pieces);
+        }
     }
 
     /// An entry may end here.
@@ -230,7 +280,8 @@ impl Capture {
         let begun = CommandWalk::begin(rest, &resp::Limits::STREAM);
         let begun = begun.map_err(|error| CaptureError::Resp { offset: self.offset, error })?;
         let Some((walk, used)) = begun else { return Ok(0) };
-        if !self.in_transaction {
+        self.split_if_too_long(pieces);
+        if !self.in_transaction && !self.keeps_turns_whole {
             self.close_entry(pieces); // complete effects need not wait for the long command
         }
         self.words.add(args.iter().map(|range| &rest[range.clone()]), false);
@@ -285,6 +336,7 @@ impl Capture {
     ) -> Result<(), CaptureError> {
         match self.classify(command, args)? {
             Command::Skip => {}
+            Command::Receipts => self.remarks.extend_from_slice(command),
             Command::Select(db) => self.stream_db = db,
             Command::HiddenSlots => {
                 let slots = HiddenSlots::parse(args[1..].iter().map(|range| &command[range.clone()]));
@@ -298,15 +350,16 @@ impl Capture {
             Command::Mark(_) | Command::Snapshot(..) if self.in_transaction => {
                 return Err(CaptureError::MarkInTransaction { offset: self.offset });
             }
-            Command::Mark(mark) => self.end_batch(mark),
+            Command::Mark(mark) => self.end_batch(mark, pieces),
             Command::Snapshot(mark, attempt) => {
                 if mark.sequence > 0 {
-                    self.end_batch(mark);
+                    self.end_batch(mark, pieces);
                 }
                 self.close_entry(pieces);
                 pieces.push(Piece::Snapshot { attempt });
             }
             Command::Multi => {
+                self.split_if_too_long(pieces);
                 self.append(command, false);
                 self.in_transaction = true;
             }
@@ -315,6 +368,7 @@ impl Capture {
                 self.in_transaction = false;
             }
             Command::Effect => {
+                self.split_if_too_long(pieces);
                 self.words.add(args.iter().map(|range| &command[range.clone()]), true);
                 self.has_message |= self.stream_db == 0 && is_message(&command[args[0].clone()]);
                 match args {
@@ -335,7 +389,7 @@ impl Capture {
     }
 
     fn end_if_long_enough(&mut self, pieces: &mut Vec<Piece>) {
-        if !self.in_transaction && self.entry.len() >= ENTRY_TARGET_BYTES {
+        if !self.in_transaction && !self.keeps_turns_whole && self.entry.len() >= ENTRY_TARGET_BYTES {
             self.close_entry(pieces);
         }
     }
@@ -348,6 +402,7 @@ impl Capture {
         };
         // The length tells nearly all effects apart before any byte is compared.
         Ok(match name.len() {
+            4 if self.keeps_turns_whole && is_remark(command) => Command::Receipts,
             4 if name.eq_ignore_ascii_case(b"PING") => Command::Skip,
             4 if name.eq_ignore_ascii_case(b"EXEC") => Command::Exec,
             5 if name.eq_ignore_ascii_case(b"MULTI") => Command::Multi,
@@ -402,6 +457,8 @@ impl Capture {
     fn close_entry(&mut self, pieces: &mut Vec<Piece>) {
         self.mark_move(false);
         self.select(0);
+        self.make_room(self.remarks.len());
+        self.entry.extend_from_slice(&std::mem::take(&mut self.remarks));
         if !self.entry.is_empty() {
             self.sum_up();
             self.summed_bytes = 0;
@@ -424,6 +481,8 @@ fn put_select(out: &mut BytesMut, db: u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::receipts::{Logged, Scanner};
+    use crate::model::timestamp::sample::entry;
 
     fn command(words: &str) -> Vec<u8> {
         let mut out = Vec::new();
@@ -495,6 +554,40 @@ mod tests {
         let bytes = stream(&["SET a 1", "RAFT.MARK 7 1", "PING", "RAFT.MARK 7 2", "SET b 1"]);
         assert_eq!(pieces(&bytes), [effects(&["SET a 1", "SET b 1"]), mark(1), mark(2)]);
         assert_eq!(pieces(&stream(&["PING", "RAFT.MARK 7 3"])), [mark(3)]);
+    }
+
+    fn with_receipts() -> Capture {
+        let mut capture = Capture::new(0);
+        capture.keep_turns_whole(true);
+        capture
+    }
+
+    #[test]
+    fn effects_wait_for_their_receipts_which_end_the_entry() {
+        let (mut capture, mut out, receipts) = (with_receipts(), Vec::new(), entry("PING raft~receipts~x"));
+        capture.feed(&stream(&["SELECT 2", "SET a 1"]), &mut out).unwrap();
+        assert_eq!((&out[..], capture.passed_offset()), (&[][..], stream(&["SELECT 2"]).len() as u64));
+        capture.feed(&[receipts.clone(), stream(&["RAFT.MARK 7 1", "SET b 1"])].concat(), &mut out).unwrap();
+        let [Piece::Effects(first), Piece::Mark(_)] = &out[..] else { panic!("{out:?}") };
+        assert_eq!(first.payload, [stream(&["SELECT 2", "SET a 1", "SELECT 0"]), receipts].concat());
+        assert_eq!(first.crc, crc32fast::hash(first));
+    }
+
+    #[test]
+    fn a_turn_that_fills_several_entries_says_so_in_each() {
+        let (mut out, mut found, mut scanner) = (Vec::new(), Vec::new(), Scanner::new(0));
+        let long = format!("SET a {}", "x".repeat(WHOLE_TURN_BYTES));
+        let bytes = stream(&[&long, "RAFT.MARK 7 1", &long, &long, "SET b 1", "RAFT.MARK 7 2"]);
+        with_receipts().feed(&bytes, &mut out).unwrap();
+        let splits = out.iter().filter_map(|piece| {
+            let Piece::Effects(effects) = piece else { return None };
+            scanner.read(0, effects, &mut found);
+            Some(found.pop())
+        });
+        let splits: Vec<_> = splits.collect();
+        let Some(Logged::Split { turn, .. }) = splits[1] else { panic!("{splits:?}") };
+        let split = |is_over| Some(Logged::Split { turn, is_over });
+        assert_eq!(splits, [None, split(false), split(false), split(true)]);
     }
 
     #[test]

@@ -78,6 +78,7 @@ impl Node {
         }
         self.server.epochs += 1;
         world.bridge().start_epoch(self.server.epochs);
+        world.bridge().receipts.begin_leading(self.raft.term());
         world.bridge().tell_main(ToMain::Promote { epoch: self.server.epochs });
         self.server.role = ServerRole::Promoting { epoch: self.server.epochs, lost: false };
     }
@@ -183,7 +184,10 @@ impl Node {
         };
         let mut pieces = Vec::new();
         let mut result: Result<usize, CaptureError> = Ok(0);
+        let receipts = world.bridge().receipts.clone();
         world.capture_read(&mut |bytes| {
+            // Asked after the read, which may have brought the first effects that have a receipt.
+            leading.capture.keep_turns_whole(receipts.are_given());
             result = leading.capture.feed(bytes, &mut pieces);
             *result.as_ref().unwrap_or(&0)
         });

@@ -77,6 +77,14 @@ impl LocalServer {
         self.follower_reads.confirmed(id, index);
     }
 
+    /// The leadership, and the offset of its stream up to which all effects are in the log.
+    pub fn logged_stream(&self) -> Option<(u64, u64)> {
+        match &self.role {
+            ServerRole::Leading(leading) => Some((leading.epoch, leading.capture.passed_offset())),
+            _ => None,
+        }
+    }
+
     pub fn deadline_us(&self) -> u64 {
         self.role.deadline_us().min(self.follower_reads.deadline_us()).min(self.rollback.deadline_us())
     }

@@ -11,7 +11,7 @@
 //! * A deletion that the leader's server has made by itself runs inside `RAFT.EFFECT LAPSE`, which announces its cause unless the
 //!   entry is replayed. Consecutive ones become one command, so that a mass expiry costs little.
 //! * Pub/Sub messages of replayed or old entries are left out, because subscribers would get them twice or from the
-//!   past.
+//!   past. So are receipts, which `MONITOR` would show.
 //!
 //! `replay/append_only.rs` has the rules for a server that loads the commands from a file.
 //!
@@ -20,6 +20,7 @@
 
 use crate::limits::LONG_COMMAND_BYTES;
 use crate::model::lapses::Cause;
+use crate::model::receipts::is_remark;
 use crate::model::stream_options::StreamOptions;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
@@ -191,7 +192,7 @@ impl Translator {
     }
 
     fn translate_one<'a>(&self, command: &'a [u8], messages: Messages, row: &mut Row<'a>, out: &mut Output) {
-        if messages == Messages::LeaveOut && is_message(command, &self.args) {
+        if messages == Messages::LeaveOut && is_message(command, &self.args) || is_remark(command) {
             return;
         }
         if is_short_set(command, &self.args) {

@@ -11,6 +11,7 @@ use crate::consensus::Index;
 use crate::log::{Kind, LogError};
 use crate::model::bridge::changes::{Call, ChangesOutcome, Question, Wanted};
 use crate::model::origin;
+use crate::model::receipts::effects_length;
 use crate::model::timestamp::Timestamp;
 use crate::node::{Fatal, World};
 use std::collections::{BTreeMap, VecDeque};
@@ -191,7 +192,8 @@ impl Waiting {
             };
             *read_bytes += entry.payload.len() + ENTRY_BYTES;
             if entry.kind == Kind::Normal && Timestamp::decode(&entry.payload).is_none() {
-                entries.push((next, entry.payload));
+                let effects = entry.payload.slice(..effects_length(&entry.payload));
+                entries.extend((!effects.is_empty()).then_some((next, effects)));
             }
             next += 1;
         };

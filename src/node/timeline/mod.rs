@@ -7,14 +7,17 @@
 //! alone. A replica counts pings too, so those of an idle cluster are timestamps as well. A leader that finds no
 //! timestamp starts a new stream. So does the first leader after a recovery (`origin.rs`).
 //!
-//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`), for gateways (`taps.rs`) and
-//! for external replicas (`replicas.rs`). Each decides from a view. This file builds the views, and carries out the effects.
+//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`), for gateways (`taps.rs`), for
+//! external replicas (`replicas.rs`) and for forwarded commands (`receipts.rs`, `watches.rs`). Each decides from a view. This
+//! file builds the views, and carries out the effects.
 
 pub(super) mod backups;
 pub(super) mod changes;
 mod log_view;
+pub(super) mod receipts;
 pub mod replicas;
 pub(super) mod taps;
+pub(super) mod watches;
 
 use super::{Fatal, Node, World};
 use crate::consensus::{Index, NodeId};
@@ -251,6 +254,31 @@ impl Node {
             world.bridge().tell_main(ToMain::Changes(call, ChangesOutcome::News(news.encode())));
         }
         Ok(())
+    }
+}
+
+/// Forwarded commands.
+impl Node {
+    pub(super) fn pump_receipts<W: World>(&mut self, world: &W) -> Result<(), Fatal> {
+        let (log, bridge) = (LogView::new(&self.raft, world), world.bridge());
+        bridge.receipts.set_committed(self.raft.commit());
+        let logged = self.receipts.turn(&log, bridge.receipts.are_awaited())?;
+        if !logged.is_empty() {
+            bridge.tell_logged(logged);
+        }
+        for (ticket, answer) in self.watches.turn(&log, self.server.logged_stream(), &bridge.touched)? {
+            bridge.answer(ticket, answer);
+        }
+        Ok(())
+    }
+
+    /// A member counts only once it has been heard of: one that is down must not take receipts away from all clients.
+    pub(super) fn all_know_receipts<W: World>(&self, world: &W) -> bool {
+        let is_older = |id: &NodeId| {
+            self.peers.facts_of(*id).is_some()
+                && world.peer_version(*id) < crate::model::receipts::SINCE_VERSION
+        };
+        !self.members().0.keys().filter(|id| **id != self.id).any(is_older)
     }
 }
 

@@ -24,6 +24,7 @@ pub mod shutdown;
 pub mod takeover;
 pub mod this_server;
 pub mod tickets;
+pub mod watches;
 
 use crate::redis::clients::Serving;
 use crate::redis::dataset::snapshot::Saver;

@@ -7,13 +7,14 @@
 
 use crate::model::bridge::Bridge;
 use crate::model::errors::moved;
-use crate::redis::clients::{calls, data, redirect, tracking, wind_down, Serving};
+use crate::redis::clients::{calls, data, forwarding, redirect, tracking, wind_down, Serving};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
 use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
 use crate::resp::Part;
 use crate::server::clients::Clients;
 use crate::server::dispatch::blocking::{self, Ended, Fact, Ready};
+use crate::server::forwarding::stream_ids;
 use crate::server::slots::errors;
 use crate::server::slots::span::Span;
 use redis_module::raw::KeyType;
@@ -158,7 +159,9 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
             match timeout_ms {
                 // The try has already refused an invalid timeout.
                 None => ctx.reply_error("ERR timeout is not a float or out of range"),
-                Some(timeout_ms) => block(ctx, state, &texts, timeout_ms),
+                Some(timeout_ms) => {
+                    block(ctx, state, &texts, timeout_ms, bytes_of(command) != bytes_of(&texts))
+                }
             }
         }
     }
@@ -192,6 +195,7 @@ fn try_now(ctx: &Ctx, state: &'static Serving, command: &[&Str], on_nothing: OnN
         Err(message) => ctx.reply_error(&message),
     };
     tracking::note_read(ctx, state, command);
+    state.forwarding.nodes.wake(ctx.client_id());
     Tried::Answered
 }
 
@@ -202,7 +206,7 @@ fn ends_waiting(ctx: &Ctx, command: &[&Str], key: &Str) -> bool {
     })
 }
 
-fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64) -> Done {
+fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64, has_new_ids: bool) -> Done {
     let keys = ctx.keys(texts);
     let client = ctx.client_id();
     let reads_for_group = texts[0].bytes().eq_ignore_ascii_case(b"xreadgroup");
@@ -222,6 +226,8 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64) ->
         return Done;
     }
     state.blocking.clients.borrow_mut().insert(client, Waiting { number, streams, span, served: false });
+    let words = if has_new_ids { bytes_of(texts) } else { Vec::new() };
+    state.forwarding.nodes.park(&mut forwarding::host(state), client, stream_ids(&words));
     if reads_for_group {
         state.blocking.look_later(ctx, state);
     }
@@ -233,6 +239,7 @@ impl Attempt {
         match fact {
             Fact::ServesKeys => self.state.slots.checker.serves(self.span),
             Fact::IsPaused => api::is_paused() || wind_down::withholds_from(self.state, self.client),
+            Fact::IsFenced => self.state.forwarding.nodes.is_fenced(self.client),
         }
     }
 }

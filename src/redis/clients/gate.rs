@@ -142,10 +142,12 @@ impl Gate {
     }
 
     /// Closes the batch of this turn. Called before the server writes to its clients. `forked`: see [`gate::Mark`].
-    pub fn before_sleep(&self, ctx: &Ctx, bridge: &Bridge, forked: Option<u64>) {
+    /// `log_receipts` runs between the effects and the mark.
+    pub fn before_sleep(&self, ctx: &Ctx, bridge: &Bridge, forked: Option<u64>, log_receipts: impl FnOnce()) {
         self.has_slept.set(true);
         if self.leads() {
             marks::flush_effects();
+            log_receipts();
         }
         let (now_us, offset) = (clock::now_us(), stream_offset());
         let is_confirmed = || bridge.is_confirmed(module_settings::current().quorum_reads, clock::now_us);

@@ -5,6 +5,7 @@
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
 //! | from the feed: a correction after a write of another module | `RAFT.EFFECT TRY RESTORE ..`: see `replay/modules.rs` |
 //! | from the feed of a learner, after an error | `PING` |
+//! | from a forwarding node: `<tag> SET k v` | `SET k v`, and then as any other: see `model/receipts.rs` |
 //! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
 //! | a data command, on a leader whose server identifies the sender | the same, and its reply is held: see `server/dispatch/mod.rs` |
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |
@@ -42,6 +43,7 @@ mod mirror;
 mod slots;
 
 use crate::config::saved_files::GRANTED;
+use crate::model::receipts::Tag;
 use crate::redis::admin::logins;
 use crate::redis::clients::slots::{doubt, inside};
 use crate::redis::clients::{data, effect, forwarding, listeners, lone_multi, redirect, wind_down, Serving};
@@ -55,7 +57,7 @@ use crate::resp::key_slot;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::local::{self, Rewrite};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
-use crate::server::forwarding::Word;
+use crate::server::forwarding::{OwnTransactions, Word};
 use crate::server::gate::Shows;
 use crate::server::once;
 use crate::server::refusals::denial;
@@ -92,6 +94,8 @@ pub fn run(command: &mut Filtered) {
         of_feed(module, command);
         return filter.seen.set((command.identity(), true));
     }
+    take_tag(state, command);
+    let Some(name) = command.word(0) else { return };
     if refuses_guest(state, command) || logins::refuse_or_note(state, command) {
         return filter.seen.set((command.identity(), true));
     }
@@ -101,7 +105,7 @@ pub fn run(command: &mut Filtered) {
     }
     lone_multi::goes_on(&state.clients, || command.sender_id(), name);
     let (known, client) = (state.table.borrow().look_up(name, || command.word(1), count), command.sender());
-    if state.forwarding.follower.continues_burst(known.is_plain, || client.map(Client::id)) {
+    if state.forwarding.follower.continues_burst(&known, || client.map(Client::id)) {
         command.insert(0, &filter.raft);
         return filter.seen.set((command.identity(), true));
     }
@@ -110,6 +114,14 @@ pub fn run(command: &mut Filtered) {
     let record = id.map(|id| arrives(state, id, name));
     let claim =
         state.forwarding.claim(&mut forwarding::host(state), || id, name, || command.word(1), known.class);
+    if let Some((id, record)) =
+        id.zip(record.as_ref()).filter(|(_, record)| OwnTransactions::concerns(record, &known))
+    {
+        let committed =
+            state.forwarding.own_position(&forwarding::host(state), id).filter(|_| claim.is_none());
+        let words = (0..count).map(|at| command.word(at).unwrap_or_default());
+        state.forwarding.own.note((id, record), &known, words, committed);
+    }
     let outcome = id
         .zip(record.as_ref())
         .map_or(Ok(Pass::AsItIs), |(id, record)| slots::arrives(state, command, &known, id, record));
@@ -147,6 +159,15 @@ pub fn run(command: &mut Filtered) {
         }
     }
     filter.seen.set((command.identity(), known.is_plain && !is_rewritten && client.is_some()));
+}
+
+#[inline]
+fn take_tag(state: &'static Serving, command: &mut Filtered) {
+    let Some(word) = command.word(0).filter(|word| word.starts_with(Tag::PREFIX.as_bytes())) else { return };
+    let client = command.sender().and_then(output::at_gate);
+    if client.is_some_and(|client| state.forwarding.nodes.take_tag(&forwarding::host(state), client, word)) {
+        command.delete(0);
+    }
 }
 
 /// Wraps the command of a client beyond `maxclients`, unless it may run. Returns whether it has.
@@ -327,12 +348,14 @@ fn is_inside(state: &Serving, command: &Filtered, was_seen: bool) -> bool {
 
 /// Decides on a client's command that [`run`] does not see, because another yields inside the module.
 fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
+    take_tag(module.serving, command);
     if refuses_guest(module.serving, command) || logins::refuse_or_note(module.serving, command) {
         return;
     }
     let (state, known) = (module.serving, module.serving.look_up(&command.words()));
     state.tracking.trackers.borrow_mut().arrives(client.id(), command.word(0).unwrap_or_default(), || false);
-    state.forwarding.follower.came_while_busy(&mut forwarding::host(state), client.id());
+    let name = command.word(0).unwrap_or_default();
+    state.forwarding.came_while_busy(&mut forwarding::host(state), client.id(), name, known.class);
     let outcome = slots::arrives(state, command, &known, client.id(), &state.clients.get(client.id()));
     let verdict = while_busy(&known, |fact| match fact {
         Fact::IsStopped => outcome.is_err(),

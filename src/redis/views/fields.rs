@@ -27,6 +27,8 @@ pub fn all(views: &Views) -> Vec<Field> {
         follower_reads,
         proxy_reqs: state.forwarding.follower.forwarded.get(),
         proxy_failed_reqs: state.forwarding.follower.failed.get(),
+        proxy_recovered_reqs: state.forwarding.follower.recovered.get(),
+        proxy_resent_reqs: state.forwarding.follower.resent.get(),
         proxy_outstanding_reqs: state.forwarding.follower.outstanding(),
         ..state.gate.stats()
     };

@@ -11,6 +11,8 @@ pub enum Fact {
     ServesKeys,
     /// A user's `CLIENT PAUSE` is in force, or the client gets no job before a hand-over.
     IsPaused,
+    /// The client is a forwarding node that counts on nothing being executed on this connection any more.
+    IsFenced,
 }
 
 /// What happens when one of the command's keys becomes ready.
@@ -24,7 +26,7 @@ pub enum Ready {
 }
 
 pub fn ready(admits: Admits, is: impl Fn(Fact) -> bool) -> Ready {
-    if !admits.is_open() || !is(Fact::ServesKeys) {
+    if !admits.is_open() || !is(Fact::ServesKeys) || is(Fact::IsFenced) {
         Ready::Stays
     } else if is(Fact::IsPaused) {
         Ready::Postpones

@@ -8,8 +8,8 @@ use std::cell::RefCell;
 struct Current<U> {
     client: u64,
     user: U,
-    /// The filter has seen the next command. That stays so if the server refuses it.
-    is_announced: bool,
+    /// The filter has seen the next command, and whether that writes. It stays so if the server refuses the command.
+    announced: Option<bool>,
 }
 
 pub struct Burst<U>(RefCell<Option<Current<U>>>);
@@ -22,7 +22,7 @@ impl<U> Default for Burst<U> {
 
 impl<U> Burst<U> {
     pub fn begin(&self, client: u64, user: U) {
-        self.0.replace(Some(Current { client, user, is_announced: false }));
+        self.0.replace(Some(Current { client, user, announced: None }));
     }
 
     pub fn end(&self) {
@@ -30,23 +30,23 @@ impl<U> Burst<U> {
     }
 
     /// To be called by the filter for each command. Returns whether it continues the burst.
-    pub fn announce(&self, is_plain: bool, client: impl FnOnce() -> Option<u64>) -> bool {
+    pub fn announce(&self, is_plain: bool, writes: bool, client: impl FnOnce() -> Option<u64>) -> bool {
         let mut burst = self.0.borrow_mut();
         let Some(current) = burst.as_mut() else { return false };
-        if !is_plain || current.is_announced || client() != Some(current.client) {
+        if !is_plain || current.announced.is_some() || client() != Some(current.client) {
             *burst = None;
             return false;
         }
-        current.is_announced = true;
+        current.announced = Some(writes);
         true
     }
 
     /// Runs `accept` if the filter has announced the command of this client. The burst ends unless that returns `true`.
-    pub fn go_on(&self, client: impl FnOnce() -> u64, accept: impl FnOnce(u64, &U) -> bool) -> bool {
+    pub fn go_on(&self, client: impl FnOnce() -> u64, accept: impl FnOnce(u64, &U, bool) -> bool) -> bool {
         let Some(mut current) = self.0.take() else { return false };
-        let goes_on = std::mem::take(&mut current.is_announced)
-            && client() == current.client
-            && accept(current.client, &current.user);
+        let goes_on = (current.announced.take()).is_some_and(|writes| {
+            client() == current.client && accept(current.client, &current.user, writes)
+        });
         if goes_on {
             self.0.replace(Some(current));
         }

@@ -1,13 +1,14 @@
 //! One client with forwarded commands: takes its commands, and gives it their replies.
 
 use super::attempts::Attempts;
+use super::flight::Flight;
 use super::host::{Call, Effect, Fact, Handles, Host};
 use super::library::{Library, Script};
 use super::notes::Notes;
-use super::pipeline::{encode, Command, Disconnect, Pipeline, Refusal};
+use super::pipeline::{encode, Command, Disconnect, Pipeline, Refusal, SPOILER};
 use super::pool::Kind;
 use super::slot::Slot;
-use super::transaction::{Place, Verb};
+use super::transaction::{may_write, Place, Verb};
 use crate::link::ForwardedSession;
 use crate::model::errors::moved;
 use crate::server::commands::Class;
@@ -16,9 +17,6 @@ use std::cell::RefCell;
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
-
-/// No server has this command. Unlike `DISCARD`, it needs no right.
-const SPOILER: &[u8] = b"RAFT.SPOILED-TRANSACTION";
 
 /// A batch of this node's own, which settles the scripts of a client's next batch.
 pub struct Errands {
@@ -40,6 +38,9 @@ pub struct Client<H: Handles> {
     pub batch: (u64, u64),
     /// The term in which that node leads.
     pub term: u64,
+    pub flight: Flight,
+    /// How often a connection was lost in that term since the last reply.
+    pub losses: u32,
     /// That batch, if it is not one of the client's commands.
     pub errands: Option<Errands>,
     /// The connection of the client's batch, or of its transaction.
@@ -70,6 +71,8 @@ impl<H: Handles> Client<H> {
             waiting_reports: 0,
             batch: (0, 0),
             term: 0,
+            flight: Flight::default(),
+            losses: 0,
             errands: None,
             connection: None,
             is_spent: false,
@@ -84,13 +87,16 @@ impl<H: Handles> Client<H> {
     }
 
     /// The rest of the batch was not executed, and is sent again after a pause.
-    pub fn retry(&mut self, now: Duration) -> Result<(), Disconnect> {
+    pub fn retry(&mut self, library: &RefCell<Library>, now: Duration) -> Result<(), Disconnect> {
         self.pipeline.take_back();
         self.attempts.pause(now);
-        match self.pipeline.continues() {
-            true => Err(Disconnect),
-            false => Ok(()),
-        }
+        self.rewind(library)
+    }
+
+    /// The connection of the client's transaction, if it has one, cannot be used any more.
+    pub fn rewind(&mut self, library: &RefCell<Library>) -> Result<(), Disconnect> {
+        self.is_spent |= self.connection.is_some();
+        self.pipeline.rewind(|words| (Notes::of_replayed(library, words), Slot::Hidden))
     }
 
     /// Adds the command of the calling client to the pipeline. Returns its user if a burst may follow. An error is its reply.
@@ -147,6 +153,7 @@ impl<H: Handles> Client<H> {
                 encoded,
                 forwarded_session,
                 verb: Verb::Other,
+                may_write: false,
                 is_withheld,
                 notes,
                 slot: Slot::Hidden,
@@ -154,7 +161,9 @@ impl<H: Handles> Client<H> {
         }
         let mut notes = self.place_notes(Notes::of(host, library, self.id, class, &words), verb);
         notes.accept(host, self.id, matches!(slot, Slot::Reserved(_)));
-        self.pipeline.push(Command { encoded, forwarded_session, verb, is_withheld, notes, slot });
+        let may_write =
+            verb == Verb::Exec || !self.pipeline.transaction.is_queuing() && may_write(words[0], class);
+        self.pipeline.push(Command { encoded, forwarded_session, verb, may_write, is_withheld, notes, slot });
         Ok(user.filter(|_| begins_burst))
     }
 
@@ -177,6 +186,11 @@ impl<H: Handles> Client<H> {
         self.pipeline.sent() > 0 || self.errands.is_some()
     }
 
+    /// The connection of the batch under way.
+    pub fn carrier(&self) -> Option<u64> {
+        self.errands.as_ref().map(|errands| errands.connection).or(self.connection)
+    }
+
     /// The scripts of the next batch that are not settled with the leader of `term`, each once.
     pub fn unsettled_scripts(&self, term: u64) -> VecDeque<Rc<Script>> {
         let named = self.pipeline.next_batch().flat_map(|command| command.notes.named_scripts());
@@ -185,7 +199,7 @@ impl<H: Handles> Client<H> {
     }
 
     /// Adds the next command of a burst, unless it would fill the window.
-    pub fn join(&mut self, encoded: Bytes) -> bool {
+    pub fn join(&mut self, encoded: Bytes, may_write: bool) -> bool {
         if self.pipeline.is_filled_by(encoded.len()) {
             return false;
         }
@@ -193,11 +207,12 @@ impl<H: Handles> Client<H> {
         assert!(last.slot.can_be_joined(), "only the end of a turn fills a slot, and that ends the burst");
         let (slot, forwarded_session) =
             (std::mem::replace(&mut last.slot, Slot::Joined), last.forwarded_session.clone());
-        let notes = Notes::of_plain();
+        let notes = Notes::of_plain(may_write);
         self.pipeline.push(Command {
             encoded,
             forwarded_session,
             verb: Verb::Other,
+            may_write,
             is_withheld: false,
             notes,
             slot,
@@ -243,6 +258,10 @@ impl<H: Handles> Client<H> {
     ) -> Result<(), Disconnect> {
         let first = self.pipeline.first().expect("a reply has a command");
         let reply = first.notes.read(host, library, (self.batch.1, self.term), reply);
+        self.flight.answered += 1;
+        if !matches!(first.slot, Slot::Hidden) {
+            self.losses = 0;
+        }
         self.answer(host, &reply)
     }
 

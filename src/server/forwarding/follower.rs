@@ -1,26 +1,29 @@
 //! The node that forwards: sends the commands of its clients to the leader's server at the end of each turn, and in
 //! the middle of a long one.
 //!
-//! Commands that no leader has executed are sent again until `leader-wait-ms` is over. A client is disconnected if the outcome of a
-//! command is unknown, or if its transaction is lost with a leader. A node that begins to lead sends the remaining commands to its
-//! own server in the same way.
+//! Commands that no leader has executed are sent again until `leader-wait-ms` is over. `doubts.rs` has those that a leader may have
+//! executed. A node that begins to lead sends the remaining commands to its own server in the same way.
 
 use super::attempts::{Leader, MIN_PAUSE};
 use super::burst::Burst;
 use super::catch_up::CatchUp;
 use super::client::{Client, Errands};
+use super::doubts::Doubts;
+use super::flight::Flight;
 use super::host::{Call, Effect, Fact, Handles, Host};
 use super::library::Library;
 use super::pipeline::{Disconnect, Encoder, Refusal};
 use super::pool::{Kind, Pool};
+use super::replay::Replay;
 use super::switch::Switch;
 use super::transaction::Verb;
 use super::{is_on, is_wrapped, Route};
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
 use crate::model::errors::NO_LEADER;
+use crate::model::receipts::{BatchName, Tag};
 use crate::model::status::Status;
-use crate::server::commands::Class;
+use crate::server::commands::{Class, Known};
 use crate::server::guests::REFUSAL as FULL;
 use crate::server::routing::{leader_elsewhere, redirection};
 use crate::server::tracking::keeps_up;
@@ -51,7 +54,7 @@ enum Withheld {
 
 pub struct Follower<H: Handles> {
     /// The clients whose pipelines are not idle.
-    clients: RefCell<FxHashMap<u64, Client<H>>>,
+    pub(super) clients: RefCell<FxHashMap<u64, Client<H>>>,
     /// The clients with commands but no batch under way, in order of arrival, unless they stand in line at the pool.
     due: RefCell<Vec<u64>>,
     /// How many commands were accepted since the last batches were sent.
@@ -59,7 +62,8 @@ pub struct Follower<H: Handles> {
     burst: Burst<H::User>,
     encoder: RefCell<Encoder>,
     catch_up: RefCell<CatchUp>,
-    pool: RefCell<Pool>,
+    pub(super) pool: RefCell<Pool>,
+    pub(super) doubts: RefCell<Doubts>,
     pub library: RefCell<Library>,
     /// The node that has last declined the commands of users, the one that has declined messages, and when.
     declined: [Cell<Option<(u64, Duration)>>; 2],
@@ -72,10 +76,13 @@ pub struct Follower<H: Handles> {
     unblocked_at: Cell<Option<Duration>>,
     pub forwarded: Cell<u64>,
     pub failed: Cell<u64>,
+    /// The replies that came from the log, and the commands in doubt that were sent again.
+    pub recovered: Cell<u64>,
+    pub resent: Cell<u64>,
 }
 
 /// The id and address of the node that executes commands now, which may be this one.
-fn leader<'s, H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<(u64, &'s str)> {
+pub(super) fn leader<'s, H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<(u64, &'s str)> {
     let address =
         if host.admits().is_open() { status.leader_addr.as_deref() } else { leader_elsewhere(status) };
     status.leader_id.zip(address)
@@ -99,6 +106,7 @@ impl<H: Handles> Default for Follower<H> {
             encoder: Default::default(),
             catch_up: Default::default(),
             pool: Default::default(),
+            doubts: Default::default(),
             library: Default::default(),
             declined: Default::default(),
             switch: Default::default(),
@@ -109,6 +117,8 @@ impl<H: Handles> Default for Follower<H> {
             unblocked_at: Default::default(),
             forwarded: Default::default(),
             failed: Default::default(),
+            recovered: Default::default(),
+            resent: Default::default(),
         }
     }
 }
@@ -155,8 +165,7 @@ impl<H: Handles> Follower<H> {
         follows
     }
 
-    /// To be called for a command that arrives during a slow script, if the filter cannot claim it.
-    pub fn came_while_busy(&self, host: &mut impl Host<H>, id: u64) {
+    pub(super) fn came_while_busy(&self, host: &mut impl Host<H>, id: u64) {
         if let Some(client) = self.clients.borrow_mut().get_mut(&id) {
             leave_to_busy_server(host, client);
         }
@@ -173,6 +182,16 @@ impl<H: Handles> Follower<H> {
         }
         client.reserve_parked(host);
         true
+    }
+
+    /// Continues a transaction that this node's server has begun. Returns whether it can.
+    pub(super) fn adopt(&self, host: &impl Host<H>, id: u64, replay: Replay) -> bool {
+        let (mut clients, mut client) = (self.clients.borrow_mut(), Client::new(host, id));
+        let is_adopted = !clients.contains_key(&id)
+            && client.pipeline.adopt(replay).is_some()
+            && !client.pipeline.is_idle();
+        clients.extend(is_adopted.then_some((id, client)));
+        is_adopted
     }
 
     /// Takes a command of the calling client, which is answered later.
@@ -218,8 +237,8 @@ impl<H: Handles> Follower<H> {
     }
 
     /// To be called by the filter for each command. Returns whether the command needs nothing but `RAFT` before it.
-    pub fn continues_burst(&self, is_plain: bool, client: impl FnOnce() -> Option<u64>) -> bool {
-        self.burst.announce(is_plain, client)
+    pub fn continues_burst(&self, known: &Known, client: impl FnOnce() -> Option<u64>) -> bool {
+        self.burst.announce(known.is_plain, known.class.writes(), client)
     }
 
     /// Takes the command of the calling client if it continues a burst. Any other command must take the full way.
@@ -229,10 +248,10 @@ impl<H: Handles> Follower<H> {
         words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
         may_run: impl FnOnce(&H::User) -> bool,
     ) -> bool {
-        let accept = |id, user: &H::User| {
+        let accept = |id, user: &H::User, writes| {
             let encode = || self.encoder.borrow_mut().encode(words);
             may_run(user)
-                && self.clients.borrow_mut().get_mut(&id).is_some_and(|client| client.join(encode()))
+                && self.clients.borrow_mut().get_mut(&id).is_some_and(|client| client.join(encode(), writes))
         };
         let is_accepted = self.burst.go_on(client, accept);
         if is_accepted {
@@ -291,8 +310,13 @@ impl<H: Handles> Follower<H> {
     pub fn end_turn(&self, host: &mut impl Host<H>) {
         self.burst.end();
         self.release_reports(host, if host.admits().leads() { u64::MAX } else { host.last_barrier() });
+        self.settle_doubts(host);
         self.send_due(host, None);
+        if self.clients.borrow().is_empty() {
+            host.receipts().set_awaited(false);
+        }
         let has_waits = !self.due.borrow().is_empty()
+            || !self.doubts.borrow().is_empty()
             || matches!(self.switch.get(), Switch::Until(_)) && !self.clients.borrow().is_empty()
             || !self.catch_up.borrow().is_empty();
         if has_waits && !self.timer_runs.replace(true) {
@@ -305,7 +329,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Changes a client that is not in `due`, and restores the invariants of `clients`, `due` and `pool`.
-    fn update<S: Host<H>>(
+    pub(super) fn update<S: Host<H>>(
         &self,
         host: &mut S,
         id: u64,
@@ -327,7 +351,8 @@ impl<H: Handles> Follower<H> {
         if !client.pipeline.is_idle() || result.is_err() {
             self.clients.borrow_mut().insert(id, client);
         }
-        if result.is_err() {
+        if let Err(reason) = result {
+            host.carry_out(Effect::Explain(id, reason));
             self.disconnect(host, id);
         }
     }
@@ -366,6 +391,10 @@ impl<H: Handles> Follower<H> {
                     client.refuse(host, &refusal)?
                 }
                 (_, Some(leader)) if client.attempts.may_send(now) && !awaits_login => {
+                    if client.pipeline.continues() && (client.batch.1, client.term) != (leader.0, term) {
+                        client.rewind(&self.library)?;
+                        self.release(host, client);
+                    }
                     self.send(host, client, leader, term);
                     break;
                 }
@@ -391,8 +420,10 @@ impl<H: Handles> Follower<H> {
             client.lacks = Some(Kind::of(&forwarded_session));
             return;
         };
-        let number = self.last_batch.get() + 1;
-        self.last_batch.set(number);
+        let number = self.next_number();
+        if client.term != term {
+            client.losses = 0;
+        }
         (client.batch, client.term) = ((number, node), term);
         client.attempts.sends(node, host.now());
         let ((forwarded_session, commands), continues) = if scripts.is_empty() {
@@ -403,6 +434,14 @@ impl<H: Handles> Follower<H> {
             client.errands = Some(Errands { connection, scripts });
             ((ForwardedSession::publisher(), commands), false)
         };
+        let name = BatchName { origin: host.receipts().origin(), client: client.id, number };
+        client.flight = Flight::new(host.status().leader_gives_receipts.then_some(name));
+        let writes =
+            client.pipeline.sent_writes().rposition(|may_write| may_write).map_or(0, |last| last + 1);
+        let tag = client.flight.name.map(|name| Tag { name, term, writes }.encode());
+        if tag.is_some() {
+            host.receipts().set_awaited(true);
+        }
         let batch = Forward {
             client: connection,
             number,
@@ -411,11 +450,17 @@ impl<H: Handles> Follower<H> {
             forwarded_session,
             commands,
             continues,
+            tag,
         };
         host.carry_out(Effect::TellRaft(ToLinks::Forward(batch)));
     }
 
-    fn give_back(&self, host: &mut impl Host<H>, connection: u64, is_clean: bool) {
+    pub(super) fn next_number(&self) -> u64 {
+        self.last_batch.set(self.last_batch.get() + 1);
+        self.last_batch.get()
+    }
+
+    pub(super) fn give_back(&self, host: &mut impl Host<H>, connection: u64, is_clean: bool) {
         if !self.pool.borrow_mut().take_back(connection, is_clean) {
             host.carry_out(Effect::TellRaft(ToLinks::EndForward { client: connection }));
         }
@@ -439,7 +484,7 @@ impl<H: Handles> Follower<H> {
 
     /// Handles the raft thread's report on a batch.
     pub fn answered(&self, host: &mut impl Host<H>, report: Forwarded) {
-        let Some(id) = self.addressee(&report) else { return };
+        let Some(id) = self.addressee(&report) else { return self.closings_answered(host, report) };
         self.update(host, id, |host, client| {
             if client.errands.is_some() {
                 return self.conclude_errands(host, client, report.outcome);
@@ -476,7 +521,7 @@ impl<H: Handles> Follower<H> {
         client: &mut Client<H>,
         outcome: BatchOutcome,
     ) -> Result<(), Disconnect> {
-        client.is_spent |= !matches!(outcome, BatchOutcome::Replies(_));
+        client.is_spent |= !matches!(outcome, BatchOutcome::Replies(_) | BatchOutcome::Note(_));
         let can_wait = |client: &Client<H>| {
             let connection = client.connection.expect("it has carried the batch");
             self.pool.borrow_mut().note_full(connection, client.batch.1, host.now())
@@ -494,13 +539,20 @@ impl<H: Handles> Follower<H> {
                 }
                 replies.iter().try_for_each(|reply| client.pass_on(host, &self.library, reply))
             }
+            BatchOutcome::Note(words) => {
+                client.pipeline.note(&words);
+                Ok(())
+            }
+            BatchOutcome::InDoubt { nonce } => self.doubt(host, client, nonce),
+            BatchOutcome::WithoutEffect => self.send_again(host, client),
             BatchOutcome::Elsewhere { stream_ids } => {
                 client.attempts.discount_attempt(host.now());
                 if client.pipeline.first().is_some_and(|first| first.verb == Verb::Block) {
                     client.attempts.stay_blocked();
                 }
-                client.retry(host.now())?;
-                match client.pipeline.resolve_ids(&stream_ids) {
+                let is_resolved = client.pipeline.resolve_ids(&stream_ids);
+                client.retry(&self.library, host.now())?;
+                match is_resolved {
                     true => Ok(()),
                     false => {
                         let refusal = refusal(host);
@@ -511,7 +563,7 @@ impl<H: Handles> Follower<H> {
             BatchOutcome::Declined => {
                 let kind = Kind::of(&client.pipeline.first().expect("it was sent").forwarded_session);
                 self.declined[kind as usize].set(Some((client.batch.1, host.now())));
-                client.retry(host.now())
+                client.retry(&self.library, host.now())
             }
             BatchOutcome::Refused(reason) => {
                 let refusal = Refusal::Error(reason);
@@ -519,14 +571,11 @@ impl<H: Handles> Follower<H> {
             }
             BatchOutcome::NotSent(reason) => {
                 log::debug!("a command of client {} did not reach the leader: {reason}", client.id);
-                client.retry(host.now())
+                client.retry(&self.library, host.now())
             }
             BatchOutcome::Unknown(reason) => {
-                log::info!(
-                    "closing client {}: the leader had its command, and did not answer: {reason}",
-                    client.id
-                );
-                Err(Disconnect)
+                log::debug!("lost the connection of client {} to the leader: {reason}", client.id);
+                Err(if client.flight.is_hung_up { Disconnect::Shutdown } else { Disconnect::NoReceipts })
             }
         }
     }
@@ -570,9 +619,7 @@ impl<H: Handles> Follower<H> {
                 scripts.iter().for_each(|script| script.settle(client.term))
             }
             BatchOutcome::Refused(reason) => refusal = Some(reason),
-            BatchOutcome::Elsewhere { .. } | BatchOutcome::NotSent(_) | BatchOutcome::Unknown(_) => {
-                client.attempts.pause(host.now())
-            }
+            _ => client.attempts.pause(host.now()),
         }
         self.give_back(host, connection, is_clean);
         refusal.map_or(Ok(()), |reason| client.refuse(host, &Refusal::Error(reason)))
@@ -638,7 +685,7 @@ impl<H: Handles> Follower<H> {
             let is_blocked =
                 first.verb == Verb::Block && client.attempts.since_sent(host.now()) >= BLOCKED_AFTER;
             if let Some(connection) = client.connection.filter(|_| is_blocked) {
-                client.is_spent = true;
+                (client.is_spent, client.flight.is_hung_up) = (true, true);
                 host.carry_out(Effect::TellRaft(ToLinks::HangUp { client: connection }));
             }
         }

@@ -1,6 +1,10 @@
 //! What forwarding asks of the real or the simulated server.
 
+use super::copies::Copies;
+use super::own::Description;
+use super::pipeline::Disconnect;
 use crate::link::ForwardedSession;
+use crate::model::bridge::receipts::SharedReceipts;
 use crate::model::bridge::ToLinks;
 use crate::model::status::Status;
 use crate::server::commands::Class;
@@ -53,6 +57,8 @@ pub enum Fact {
     HasHungUp(u64),
     /// The cluster's users may not allow the client's login. The leader checks only rights, not passwords.
     AwaitsLogin(u64),
+    /// The server has output for the client that it has not written.
+    HasReplies(u64),
 }
 
 pub enum Effect<'a, H: Handles> {
@@ -90,6 +96,14 @@ pub enum Effect<'a, H: Handles> {
     LearnSender(u64),
     /// The server may have executed `MULTI` or `WATCH` for any client.
     SuspectTransactions,
+    /// Makes the server write some of the client's output now.
+    Flush(u64),
+    /// Puts a `PING` with this argument into the replication stream.
+    Log(&'a [u8]),
+    /// This node's server forgets the transaction and the watched keys of the client.
+    DiscardTransaction(u64),
+    /// The client is about to be disconnected.
+    Explain(u64, Disconnect),
 }
 
 /// A command that the server is running.
@@ -123,6 +137,12 @@ pub trait Host<H: Handles> {
     fn admits(&self) -> Admits;
     fn is(&self, fact: Fact) -> bool;
     fn carry_out(&mut self, effect: Effect<H>);
+    fn receipts(&self) -> &SharedReceipts;
+    fn copies(&self) -> &Copies;
+    /// The end of the replication stream.
+    fn stream_offset(&self) -> u64;
+    /// Returns `None` for a client whose transaction must end here, such as one in the middle of a command.
+    fn describe(&self, client: u64) -> Option<Description>;
     /// Reserves the end of the output of a connected client.
     fn reserve(&mut self, client: u64) -> H::Placeholder;
     /// The hash slot of the first key.

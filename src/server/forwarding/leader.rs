@@ -1,9 +1,15 @@
 //! The node that executes: the connections on which other nodes forward commands to this server.
 
+use super::host::{Effect, Handles, Host};
+use super::issuer::Issuer;
+use super::transaction::may_write;
 use super::{is_for_scripts, is_wrapped, stream_ids, Word};
 use crate::limits::Secret;
+use crate::link::Aside;
+use crate::model::receipts::{BatchName, Tag, Writer};
 use crate::server::commands::Class;
 use crate::server::dispatch::Admits;
+use crate::server::gate::Client;
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 
@@ -24,6 +30,19 @@ struct Connection {
     /// That secret counts no longer. Commands are sent back until the node proves another one.
     is_outdated: bool,
     is_publisher: bool,
+    /// The last batch that came with a tag.
+    issuer: Option<Issuer>,
+    /// The connection is among [`Due::active`].
+    is_listed: bool,
+}
+
+/// What the receipts of this turn are about.
+#[derive(Default)]
+struct Due {
+    active: Vec<u64>,
+    /// The batches of connections that are gone.
+    ended: Vec<Issuer>,
+    closed: Vec<BatchName>,
 }
 
 /// What becomes of a wrapped command of another node.
@@ -34,28 +53,31 @@ pub(super) enum Admission {
 }
 
 #[derive(Default)]
-pub struct Nodes(RefCell<FxHashMap<u64, Connection>>);
+pub struct Nodes {
+    connections: RefCell<FxHashMap<u64, Connection>>,
+    due: RefCell<Due>,
+}
 
 impl Nodes {
     /// Whether the client is a forwarding node.
     pub fn has(&self, client: u64) -> bool {
-        self.0.borrow().contains_key(&client)
+        self.connections.borrow().contains_key(&client)
     }
 
     /// The client has said that it is a node, and is challenged with `nonce`.
     pub fn greet(&self, client: u64, nonce: &str, is_pipelined: bool) {
-        let mut connections = self.0.borrow_mut();
+        let mut connections = self.connections.borrow_mut();
         let connection = connections.entry(client).or_default();
         (connection.nonce, connection.is_pipelined) = (nonce.into(), is_pipelined);
     }
 
     pub fn nonce(&self, client: u64) -> Option<String> {
-        self.0.borrow().get(&client).map(|connection| connection.nonce.clone())
+        self.connections.borrow().get(&client).map(|connection| connection.nonce.clone())
     }
 
     /// The client has proven for whom it speaks.
     pub fn admit(&self, client: u64, secret: Secret, is_publisher: bool) {
-        self.0.borrow_mut().entry(client).and_modify(|found| {
+        self.connections.borrow_mut().entry(client).and_modify(|found| {
             (found.secret, found.is_outdated, found.is_publisher) = (Some(secret), false, is_publisher)
         });
     }
@@ -63,7 +85,7 @@ impl Nodes {
     /// Only these secrets count from now on. Returns the clients that have proven another one.
     pub(super) fn outdate(&self, secrets: &[Secret]) -> Vec<u64> {
         let mut outdated = Vec::new();
-        for (client, connection) in self.0.borrow_mut().iter_mut() {
+        for (client, connection) in self.connections.borrow_mut().iter_mut() {
             if connection.secret.is_some_and(|secret| !secrets.contains(&secret)) {
                 connection.is_outdated = true;
                 outdated.push(*client);
@@ -73,27 +95,189 @@ impl Nodes {
     }
 
     pub fn is_proven(&self, client: u64) -> bool {
-        self.0.borrow().get(&client).is_some_and(|found| found.secret.is_some() && !found.is_outdated)
+        self.connections
+            .borrow()
+            .get(&client)
+            .is_some_and(|found| found.secret.is_some() && !found.is_outdated)
     }
 
-    pub(super) fn forget(&self, client: u64) {
-        self.0.borrow_mut().remove(&client);
+    pub(super) fn forget<H: Handles>(&self, host: &impl Host<H>, client: u64) {
+        let Some(Connection { issuer: Some(mut issuer), nonce, .. }) =
+            self.connections.borrow_mut().remove(&client)
+        else {
+            return;
+        };
+        issuer.end(host.copies(), nonce.as_bytes());
+        self.due.borrow_mut().ended.extend(Some(issuer).filter(Issuer::is_active));
+    }
+
+    /// The next command of the client came behind `word`. Returns whether that is a tag, which the filter must take off.
+    pub fn take_tag<H: Handles>(&self, host: &impl Host<H>, client: Client, word: &[u8]) -> bool {
+        let mut connections = self.connections.borrow_mut();
+        let Some((connection, tag)) = connections.get_mut(&client.id).zip(Tag::parse(word)) else {
+            return false;
+        };
+        // P10. Without a proof the connection executes nothing either.
+        connection.is_fenced |= tag.term != host.receipts().term() || connection.secret.is_none();
+        connection.issuer.iter_mut().for_each(|issuer| issuer.end_copy(host.copies()));
+        connection.issuer = (!connection.is_fenced).then(|| Issuer::new(tag, client, host.copies()));
+        true
+    }
+
+    /// No batch that was begun in an earlier leadership goes on (P10).
+    pub(super) fn begin_leading<H: Handles>(&self, host: &impl Host<H>) {
+        for connection in self.connections.borrow_mut().values_mut() {
+            connection.is_listed = false;
+            if let Some(mut issuer) = connection.issuer.take() {
+                issuer.end_copy(host.copies());
+                connection.is_fenced = true;
+            }
+        }
+        self.due.take();
+    }
+
+    fn list(&self, client: u64, connection: &mut Connection) {
+        if connection.issuer.as_ref().is_some_and(Issuer::is_active) && !connection.is_listed {
+            connection.is_listed = true;
+            self.due.borrow_mut().active.push(client);
+        }
+    }
+
+    /// Counts a command that the server may execute. Redis 7.0 filters a wrapped one twice.
+    fn count<H: Handles>(
+        &self,
+        host: &mut impl Host<H>,
+        client: u64,
+        connection: &mut Connection,
+        name: &[u8],
+        class: Class,
+    ) {
+        let Some(issuer) = connection.issuer.as_mut().filter(|_| !connection.is_fenced && !is_wrapped(name))
+        else {
+            return;
+        };
+        let may_write = may_write(name, class);
+        issuer.count(may_write.then(|| host.stream_offset()));
+        if may_write {
+            host.receipts().begin_giving();
+            self.list(client, connection);
+        } else if class == Class::Transaction && name.eq_ignore_ascii_case(b"watch") {
+            let committed = host.receipts().committed().to_string();
+            host.carry_out(Effect::Append(
+                client,
+                &Aside::note(&[committed.as_bytes()], connection.nonce.as_bytes()),
+            ));
+        }
+    }
+
+    pub(super) fn came_while_busy<H: Handles>(
+        &self,
+        host: &mut impl Host<H>,
+        client: u64,
+        name: &[u8],
+        class: Class,
+    ) {
+        if let Some(connection) = self.connections.borrow_mut().get_mut(&client) {
+            self.count(host, client, connection, name, class);
+        }
+    }
+
+    /// The module has blocked the client on keys, without any effect. `ids` have taken the place of `$` in its `XREAD`.
+    pub fn park<H: Handles>(&self, host: &mut impl Host<H>, client: u64, ids: &[&[u8]]) {
+        if let Some(Connection { issuer: Some(issuer), nonce, .. }) =
+            self.connections.borrow_mut().get_mut(&client)
+        {
+            issuer.park();
+            if !ids.is_empty() {
+                host.carry_out(Effect::Append(client, &Aside::note(ids, nonce.as_bytes())));
+            }
+        }
+    }
+
+    /// The module has answered a blocking command.
+    pub fn wake(&self, client: u64) {
+        if let Some(connection) = self.connections.borrow_mut().get_mut(&client) {
+            connection.issuer.iter_mut().for_each(Issuer::wake);
+            self.list(client, connection);
+        }
+    }
+
+    /// Whether no further command of this client may be executed.
+    pub fn is_fenced(&self, client: u64) -> bool {
+        self.connections.borrow().get(&client).is_some_and(|connection| connection.is_fenced)
+    }
+
+    /// `RAFT.FORWARD CLOSE`: a node has lost the connection with this nonce, which carried `batch`. The gate must be open.
+    pub fn close<H: Handles>(&self, host: &mut impl Host<H>, nonce: &[u8], batch: BatchName) {
+        let mut connections = self.connections.borrow_mut();
+        let found = connections.iter_mut().find(|(_, connection)| connection.nonce.as_bytes() == nonce);
+        let client = found.map(|(client, connection)| {
+            connection.is_fenced = true;
+            connection.issuer.iter_mut().for_each(|issuer| issuer.collect(host, nonce));
+            *client
+        });
+        drop(connections);
+        if let Some(client) = client {
+            host.carry_out(Effect::CutOff(client));
+            // The server frees the client later, and its last receipt must come before the closing.
+            self.forget(host, client);
+            let connection = Connection { is_pipelined: true, is_fenced: true, ..Connection::default() };
+            self.connections.borrow_mut().insert(client, connection);
+        }
+        host.receipts().begin_giving();
+        self.due.borrow_mut().closed.push(batch);
+    }
+
+    /// Takes the replies that the receipts of this turn will need. To be called before a command that closes clients.
+    pub fn collect<H: Handles>(&self, host: &mut impl Host<H>) {
+        let mut connections = self.connections.borrow_mut();
+        for client in &self.due.borrow().active {
+            if let Some(Connection { issuer: Some(issuer), nonce, .. }) = connections.get_mut(client) {
+                issuer.collect(host, nonce.as_bytes());
+            }
+        }
+    }
+
+    /// Logs the receipts of this turn. All its effects are in the stream, and the gate has yet to close its batch.
+    pub fn end_turn<H: Handles>(&self, host: &mut impl Host<H>) {
+        let (mut connections, mut due) = (self.connections.borrow_mut(), self.due.borrow_mut());
+        if due.active.is_empty() && due.ended.is_empty() && due.closed.is_empty() || !host.admits().is_open()
+        {
+            return;
+        }
+        let (offset, mut writer) = (host.stream_offset(), Writer::default());
+        due.active.retain(|client| {
+            let Some(Connection { issuer, nonce, is_listed, .. }) = connections.get_mut(client) else {
+                return false;
+            };
+            *is_listed = issuer.as_mut().filter(|issuer| issuer.is_active()).is_some_and(|issuer| {
+                issuer.collect(host, nonce.as_bytes());
+                issuer.issue(offset, &mut writer, host.copies());
+                issuer.is_active()
+            });
+            *is_listed
+        });
+        due.ended.drain(..).for_each(|mut issuer| issuer.issue(offset, &mut writer, host.copies()));
+        due.closed.drain(..).for_each(|batch| writer.close(batch));
+        writer.into_words().iter().for_each(|word| host.carry_out(Effect::Log(word)));
     }
 
     /// The cluster's secret gives no right to administer a server.
-    pub(super) fn claim<'w>(
+    pub(super) fn claim<'w, H: Handles>(
         &self,
+        host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
         name: &[u8],
         second: impl Fn() -> Option<&'w [u8]>,
         class: Class,
-        admits: impl Fn() -> Admits,
     ) -> Option<Word> {
-        let mut connections = self.0.borrow_mut();
+        let mut connections = self.connections.borrow_mut();
         if connections.is_empty() {
             return None;
         }
-        let connection = connections.get_mut(&client()?)?;
+        let client = client()?;
+        let connection = connections.get_mut(&client)?;
+        self.count(host, client, connection, name, class);
         let is_among = |names: &[&[u8]]| names.iter().any(|word| name.eq_ignore_ascii_case(word));
         if !class.is_data()
             && class != Class::Unknown
@@ -104,7 +288,7 @@ impl Nodes {
                 is_among(&[b"client"]) && second().is_some_and(|word| word.eq_ignore_ascii_case(b"no-touch"));
             return (!is_among(&HANDSHAKE) && !is_no_touch && !is_wrapped(name)).then_some(Word::Denied);
         }
-        let leads = admits().leads() && !connection.is_outdated;
+        let leads = host.admits().leads() && !connection.is_outdated;
         connection.is_fenced |= connection.is_pipelined && !leads;
         let exceeds = connection.is_publisher && class != Class::Publish;
         (connection.is_fenced || !leads || exceeds).then_some(Word::Raft)
@@ -112,7 +296,7 @@ impl Nodes {
 
     /// A forwarded command is never forwarded again.
     pub(super) fn admission(&self, client: u64, class: Class, admits: Admits) -> Admission {
-        match self.0.borrow().get(&client) {
+        match self.connections.borrow().get(&client) {
             Some(found) if found.is_publisher && class != Class::Publish => Admission::OnlyPublishes,
             Some(found) if found.is_fenced || found.is_outdated || !admits.is_open() => Admission::Redirected,
             _ => Admission::Runs,
@@ -120,8 +304,8 @@ impl Nodes {
     }
 
     /// The error `MOVED 0 <address> [<id of XREAD> ..] <nonce>` for a forwarding node. A script cannot know the nonce.
-    pub(super) fn redirect(&self, client: u64, words: &[&[u8]], leader: Option<&str>) -> String {
-        let mut connections = self.0.borrow_mut();
+    pub fn redirect(&self, client: u64, words: &[&[u8]], leader: Option<&str>) -> String {
+        let mut connections = self.connections.borrow_mut();
         let connection = connections.get_mut(&client).expect("the client is a node");
         connection.is_fenced = connection.is_pipelined;
         let mut error = format!("MOVED 0 {} ", leader.unwrap_or("?"));

@@ -7,27 +7,35 @@
 //!
 //! Invariants:
 //!
-//! * P1: A command is executed at most once. It is sent again, or refused, only if no leader has executed it. If that is
-//!   unknown, its client is disconnected.
+//! * P1: A command is executed at most once. It is sent again, or refused, only if no leader has executed it, or if the log
+//!   shows that it has had no effect and will have none. If that stays unknown, its client is disconnected.
 //! * P2: The data commands of a client are executed in the order in which it has sent them, and each gets its own reply.
-//! * P3: A transaction stays on one connection to one leader, from `WATCH` or `MULTI` on, or its client is disconnected.
+//! * P3: `EXEC` runs on a connection that has all of its transaction, and fails if a watched key has changed at any leader.
 //! * P4: A command runs as the user, in the database and with the protocol that its client had when it came.
 //! * P5: A node that shuts down sends no command whose reply it will not pass on.
 //! * P6: A client that tracks keys is told of each change that a reply does not show, and after that reply.
 //! * P7: A connection to the leader passes to another client only without a command, a transaction or a watched key.
 //! * P8: A script that a client of this node has loaded or run is in the cache of whichever server executes its commands.
+//! * P9 is in `issuer.rs`.
+//! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
 
 mod attempts;
 mod burst;
 mod catch_up;
 mod client;
+mod copies;
+mod doubts;
+mod flight;
 mod follower;
 mod host;
+mod issuer;
 mod leader;
 mod library;
 mod notes;
+mod own;
 mod pipeline;
 mod pool;
+mod replay;
 mod slot;
 mod subscribers;
 mod switch;
@@ -35,10 +43,13 @@ mod switch;
 mod tests;
 mod transaction;
 
+pub use copies::Copies;
 pub use follower::Follower;
 pub use host::{Call, Effect, Fact, Handles, Host};
 pub use leader::Nodes;
 pub use library::{hash_of, Hash, Use};
+pub use own::{Description, OwnTransactions};
+pub use replay::SINCE;
 pub use subscribers::Patterns;
 
 use super::commands::Class;
@@ -46,7 +57,7 @@ use super::scripts;
 use crate::limits::Secret;
 use crate::model::status::State;
 use leader::Admission;
-pub use pipeline::stream_ids;
+pub use pipeline::{stream_ids, Disconnect};
 use switch::Switch;
 
 /// The word that the filter puts before a command.
@@ -75,18 +86,20 @@ pub enum Route {
 pub struct Forwarding<H: Handles> {
     pub follower: Follower<H>,
     pub nodes: Nodes,
+    pub own: OwnTransactions,
 }
 
 impl<H: Handles> Default for Forwarding<H> {
     fn default() -> Self {
-        Forwarding { follower: Follower::default(), nodes: Nodes::default() }
+        Forwarding { follower: Follower::default(), nodes: Nodes::default(), own: OwnTransactions::default() }
     }
 }
 
 impl<H: Handles> Forwarding<H> {
     /// The client has disconnected.
     pub fn forget(&self, host: &mut impl Host<H>, client: u64) {
-        self.nodes.forget(client);
+        self.nodes.forget(host, client);
+        self.own.forget(client);
         self.follower.forget(host, client);
     }
 
@@ -110,7 +123,7 @@ impl<H: Handles> Forwarding<H> {
         class: Class,
     ) -> Option<Word> {
         let is_for_scripts = is_for_scripts(name, &second, class);
-        if let Some(word) = self.nodes.claim(&client, name, &second, class, || host.admits()) {
+        if let Some(word) = self.nodes.claim(host, &client, name, &second, class) {
             return Some(word);
         }
         if self.follower.claims(host, &client, name, class, is_for_scripts) {
@@ -128,6 +141,13 @@ impl<H: Handles> Forwarding<H> {
             _ => is_for_scripts && !host.admits().is_open() && is_on(host),
         };
         (is_wanted && !client().is_some_and(|id| host.is(Fact::IsQueuing(id)))).then_some(Word::Raft)
+    }
+
+    /// To be called for a command that arrives during a slow script, if the filter cannot claim it.
+    pub fn came_while_busy(&self, host: &mut impl Host<H>, client: u64, name: &[u8], class: Class) {
+        self.own.forget(client);
+        self.nodes.came_while_busy(host, client, name, class);
+        self.follower.came_while_busy(host, client);
     }
 
     /// Decides on a wrapped command. Returns `None` if forwarding has nothing to do with it. `is_read_here`: it is a read,
@@ -216,11 +236,30 @@ impl<H: Handles> Forwarding<H> {
 
     /// This node's server begins to execute the commands of its clients itself.
     pub fn begin_leading(&self, host: &mut impl Host<H>) {
+        self.nodes.begin_leading(host);
         self.follower.switch.set(Switch::Led);
         let scripts = self.follower.library.borrow().all();
         for script in scripts {
             script.is_here.set(true);
             host.carry_out(Effect::LoadScript(script.body().expect("the library has it")));
+        }
+    }
+
+    /// For [`OwnTransactions::note`]: the last committed entry, if this server executes the client's command and this node
+    /// may have to forward its transaction later.
+    pub fn own_position(&self, host: &impl Host<H>, client: u64) -> Option<u64> {
+        (is_on(host) && host.admits().is_open() && !self.nodes.has(client))
+            .then(|| host.receipts().committed())
+    }
+
+    /// This node's server executes no further commands. The transactions of its clients go on as forwarded ones.
+    pub fn adopt_transactions(&self, host: &mut impl Host<H>) {
+        for (client, own) in self.own.take() {
+            let replay =
+                host.describe(client).filter(|_| is_on(host)).and_then(|found| own.into_replay(found));
+            if replay.is_some_and(|replay| self.follower.adopt(host, client, replay)) {
+                host.carry_out(Effect::DiscardTransaction(client));
+            }
         }
     }
 

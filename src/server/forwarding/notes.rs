@@ -57,10 +57,7 @@ impl Notes {
             Some(Use::Brings { body, is_loaded }) => {
                 notes.details().brought = Some(library.borrow_mut().learn(hash_of(body), body, is_loaded))
             }
-            Some(Use::Names(hashes)) => {
-                notes.details().named =
-                    hashes.iter().filter_map(|hash| library.borrow_mut().name(hash)).collect()
-            }
+            Some(Use::Names(hashes)) => notes.name(library, hashes),
             Some(Use::Flushes) => {
                 library.take();
                 if !host.admits().leads() {
@@ -72,9 +69,22 @@ impl Notes {
         notes
     }
 
-    /// The notes on a command of a burst, which is not looked at.
-    pub fn of_plain() -> Notes {
-        Notes { writes: true, ..Notes::default() }
+    /// The notes on a command of a burst, whose words are not looked at.
+    pub fn of_plain(writes: bool) -> Notes {
+        Notes { writes, ..Notes::default() }
+    }
+
+    /// The notes on a command that is queued a second time.
+    pub fn of_replayed(library: &RefCell<Library>, words: &[&[u8]]) -> Notes {
+        let mut notes = Notes::default();
+        if let Some(Use::Names(hashes)) = Use::of(words) {
+            notes.name(library, hashes);
+        }
+        notes
+    }
+
+    fn name(&mut self, library: &RefCell<Library>, hashes: &[&[u8]]) {
+        self.details().named = hashes.iter().filter_map(|hash| library.borrow_mut().name(hash)).collect();
     }
 
     fn details(&mut self) -> &mut Details {

@@ -4,7 +4,9 @@
 //! it has redirected. So the unanswered commands can be sent to the next leader without repeating or reordering any.
 
 use super::notes::Notes;
+use super::replay::{Replay, Step};
 use super::transaction::{Transaction, TransactionStage, Verb};
+use crate::consensus::Index;
 use crate::link::ForwardedSession;
 use crate::resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
 use bytes::{Bytes, BytesMut};
@@ -15,7 +17,11 @@ use std::rc::Rc;
 const MAX_COMMANDS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
 
+/// No server has this command. Unlike `DISCARD`, it needs no right.
+pub const SPOILER: &[u8] = b"RAFT.SPOILED-TRANSACTION";
+
 const OK: &[u8] = b"+OK\r\n";
+const QUEUED: &[u8] = b"+QUEUED\r\n";
 const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of previous errors.\r\n";
 
 /// The errors of `WATCH` that the commands on its keys will get as well.
@@ -26,6 +32,8 @@ pub struct Command<S> {
     pub encoded: Bytes,
     pub forwarded_session: Rc<ForwardedSession>,
     pub verb: Verb,
+    /// It may have an effect on the log. In a transaction only `EXEC` does.
+    pub may_write: bool,
     /// The command came during a shutdown, and is sent only if that is aborted.
     pub is_withheld: bool,
     pub notes: Notes,
@@ -33,13 +41,17 @@ pub struct Command<S> {
 }
 
 impl<S> Command<S> {
-    /// The name and arguments; none for a command that is too long for the log.
     pub fn words(&self) -> Vec<&[u8]> {
-        let mut parser = CommandParser::default();
-        match parser.parse(&self.encoded, &Limits::STREAM) {
-            Ok(Some(_)) => parser.args().iter().map(|range| &self.encoded[range.clone()]).collect(),
-            _ => Vec::new(),
-        }
+        words_of(&self.encoded)
+    }
+}
+
+/// The name and arguments; none for a command that is too long for the log.
+pub fn words_of(encoded: &[u8]) -> Vec<&[u8]> {
+    let mut parser = CommandParser::default();
+    match parser.parse(encoded, &Limits::STREAM) {
+        Ok(Some(_)) => parser.args().iter().map(|range| &encoded[range.clone()]).collect(),
+        _ => Vec::new(),
     }
 }
 
@@ -89,9 +101,26 @@ pub enum Refusal {
     Error(String),
 }
 
-/// The client must be disconnected: a command's outcome is unknown, or its transaction is lost.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Disconnect;
+/// Why a client must be disconnected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Disconnect {
+    #[error(
+        "the leader had its command and did not answer, and a node of an earlier release prevents receipts"
+    )]
+    NoReceipts,
+    #[error("the leader had its command and did not answer, and the log here may lack its receipt")]
+    Gap,
+    #[error("the leader has begun its command, and has logged no reply")]
+    NoReply,
+    #[error("the leader had its command and did not answer, and no leader has told the outcome in time")]
+    TimedOut,
+    #[error("the leader closes the connection each time that it gets its command")]
+    Repeated,
+    #[error("this node shuts down while it waits for a key")]
+    Shutdown,
+    #[error("its transaction cannot be continued")]
+    Transaction,
+}
 
 pub struct Pipeline<S> {
     commands: VecDeque<Command<S>>,
@@ -104,16 +133,42 @@ pub struct Pipeline<S> {
     answered: TransactionStage,
     /// No leader took `MULTI`. This node refuses the rest of the transaction, as a replica of Redis Cluster does.
     aborted: Option<Refusal>,
+    replay: Replay,
+    /// So many of the first commands are those of `replay`.
+    replayed: usize,
+    /// The leader's note on the first command, if that is a `WATCH`.
+    watched_since: Option<Index>,
 }
 
 impl<S> Default for Pipeline<S> {
     fn default() -> Self {
-        let (commands, transaction) = Default::default();
-        Pipeline { commands, bytes: 0, sent: 0, transaction, answered: TransactionStage::None, aborted: None }
+        Pipeline {
+            commands: VecDeque::new(),
+            bytes: 0,
+            sent: 0,
+            transaction: Transaction::default(),
+            answered: TransactionStage::None,
+            aborted: None,
+            replay: Replay::default(),
+            replayed: 0,
+            watched_since: None,
+        }
     }
 }
 
 impl<S> Pipeline<S> {
+    /// Continues a transaction that this node's server has begun.
+    pub fn adopt(&mut self, replay: Replay) -> Option<()> {
+        replay.steps()?.iter().for_each(|step| self.transaction.note(step.verb, &step.forwarded_session));
+        (self.answered, self.replay) = (self.transaction.stage(), replay);
+        Some(())
+    }
+
+    /// For each unanswered command of the batch under way, whether it may write.
+    pub fn sent_writes(&self) -> impl DoubleEndedIterator<Item = bool> + ExactSizeIterator + '_ {
+        self.commands.range(..self.sent).map(|command| command.may_write)
+    }
+
     pub fn unanswered(&self) -> usize {
         self.commands.len()
     }
@@ -156,10 +211,13 @@ impl<S> Pipeline<S> {
         self.commands.push_back(command);
     }
 
-    /// The first commands, as far as they have the same session.
+    /// The first commands, as far as they have the same session. Nothing is sent before the leader has checked a watch.
     pub fn next_batch(&self) -> impl Iterator<Item = &Command<S>> {
-        self.commands.iter().take_while(|next| {
-            next.forwarded_session == self.commands[0].forwarded_session && !next.is_withheld
+        let mut is_checking = false;
+        self.commands.iter().take_while(move |next| {
+            !std::mem::replace(&mut is_checking, next.verb == Verb::Since)
+                && next.forwarded_session == self.commands[0].forwarded_session
+                && !next.is_withheld
         })
     }
 
@@ -184,6 +242,43 @@ impl<S> Pipeline<S> {
         std::mem::take(&mut self.sent)
     }
 
+    /// The connection of the transaction is lost. Puts its answered commands before the others, each with the notes and the
+    /// slot that `complete` makes for its words.
+    pub fn rewind(&mut self, complete: impl Fn(&[&[u8]]) -> (Notes, S)) -> Result<(), Disconnect> {
+        assert_eq!(self.sent, 0, "P1: only commands that were not executed are sent again");
+        if !self.continues() {
+            return Ok(());
+        }
+        let steps = self.replay.steps().ok_or(Disconnect::Transaction)?;
+        for command in self.commands.drain(..std::mem::replace(&mut self.replayed, steps.len())) {
+            self.bytes -= command.encoded.len();
+        }
+        for Step { encoded, forwarded_session, verb } in steps.into_iter().rev() {
+            let (notes, slot) = complete(&words_of(&encoded));
+            self.bytes += encoded.len();
+            let (may_write, is_withheld) = (false, false);
+            self.commands.push_front(Command {
+                encoded,
+                forwarded_session,
+                verb,
+                may_write,
+                is_withheld,
+                notes,
+                slot,
+            });
+        }
+        self.answered = TransactionStage::None;
+        Ok(())
+    }
+
+    /// Takes the leader's note on the first command.
+    pub fn note(&mut self, words: &[Bytes]) {
+        match (self.commands[0].verb, words) {
+            (Verb::Watch, [index]) => self.watched_since = crate::text::number(index),
+            _ => drop(self.resolve_ids(words)),
+        }
+    }
+
     /// Replaces each `$` of a redirected `XREAD` by the id that it meant on that leader. Returns `false` if the leader has not
     /// named the ids: sent again, the command could miss entries.
     pub fn resolve_ids(&mut self, ids: &[Bytes]) -> bool {
@@ -206,18 +301,39 @@ impl<S> Pipeline<S> {
     /// Takes the first command off, and returns its slot with the reply for the client.
     pub fn answer<'r>(&mut self, reply: &'r [u8]) -> Result<(S, &'r [u8]), Disconnect> {
         let verb = self.commands[0].verb;
-        let expected = self.answered.after(verb);
+        let (before, expected) = (self.answered, self.answered.after(verb));
         // EXEC ends a transaction whatever it answers.
         if reply == OK || verb == Verb::Exec {
             self.answered = expected;
-        } else if expected != self.answered || verb == Verb::Watch && expected == TransactionStage::Watching {
+        } else if expected != before
+            || matches!(verb, Verb::Watch | Verb::Since) && expected == TransactionStage::Watching
+        {
             // The commands behind this one were accepted for another state of the transaction.
             let is_lasting = LASTING.iter().any(|code| reply.starts_with(code));
             if self.commands.len() > 1 || !is_lasting {
-                return Err(Disconnect);
+                return Err(Disconnect::Transaction);
             }
         }
+        if self.replayed == 0 && (self.continues() || before != TransactionStage::None) {
+            self.remember(before, reply);
+        }
         Ok((self.pop(), reply))
+    }
+
+    /// Keeps the first command for a replay, if it is a part of the transaction. That was at `before`.
+    fn remember(&mut self, before: TransactionStage, reply: &[u8]) {
+        let Command { encoded, forwarded_session, verb, .. } = &self.commands[0];
+        let step =
+            Step { encoded: encoded.clone(), forwarded_session: forwarded_session.clone(), verb: *verb };
+        match (before, self.answered, verb) {
+            (_, TransactionStage::None, _) => self.replay = Replay::default(),
+            // Servers differ on whether these two spoil a transaction.
+            (TransactionStage::Queuing, _, Verb::Multi | Verb::Watch) => self.replay.queue(step),
+            (TransactionStage::Queuing, ..) if reply != QUEUED => self.replay.spoil(step.forwarded_session),
+            (_, TransactionStage::Queuing, _) => self.replay.queue(step),
+            (.., Verb::Watch) if reply == OK => self.replay.watch(step, self.watched_since),
+            _ => {}
+        }
     }
 
     /// As [`Self::answer`], for a command that no leader has executed. `error` is `refusal` as a reply.
@@ -229,13 +345,13 @@ impl<S> Pipeline<S> {
                 self.answer(if verb == Verb::Exec { ABORTED } else { OK })
             }
             _ if self.aborted.is_some() => Ok((self.pop(), error)),
-            _ if self.continues() => Err(Disconnect),
+            _ if self.continues() || self.replayed > 0 => Err(Disconnect::Transaction),
             Verb::Multi => {
                 self.aborted = Some(refusal.clone());
                 self.answer(OK)
             }
             // The error may pass, and the transaction behind WATCH would run unguarded.
-            Verb::Watch if matches!(refusal, Refusal::Error(_)) => Err(Disconnect),
+            Verb::Watch if matches!(refusal, Refusal::Error(_)) => Err(Disconnect::Transaction),
             _ => Ok((self.pop(), error)),
         }
     }
@@ -243,7 +359,8 @@ impl<S> Pipeline<S> {
     fn pop(&mut self) -> S {
         let command = self.commands.pop_front().expect("a reply has a command");
         self.bytes -= command.encoded.len();
-        self.sent = self.sent.saturating_sub(1);
+        (self.sent, self.replayed) = (self.sent.saturating_sub(1), self.replayed.saturating_sub(1));
+        self.watched_since = None;
         if self.commands.is_empty() {
             self.transaction.settle(self.answered);
         }
@@ -277,6 +394,7 @@ mod tests {
             encoded,
             forwarded_session: forwarded_session(database),
             verb,
+            may_write: true,
             is_withheld: false,
             notes: Notes::default(),
             slot: (),
@@ -313,12 +431,12 @@ mod tests {
     #[test]
     fn a_client_never_goes_on_without_its_transaction() {
         let down = Refusal::Error("CLUSTERDOWN".into());
-        assert_eq!(pipeline(&["WATCH a"]).refuse(&down, b"-"), Err(Disconnect));
-        assert_eq!(pipeline(&["MULTI"]).answer(b"-BUSY\r\n"), Err(Disconnect));
-        assert_eq!(pipeline(&["MULTI", "INCR a"]).answer(b"-NOPERM\r\n"), Err(Disconnect));
+        assert_eq!(pipeline(&["WATCH a"]).refuse(&down, b"-"), Err(Disconnect::Transaction));
+        assert_eq!(pipeline(&["MULTI"]).answer(b"-BUSY\r\n"), Err(Disconnect::Transaction));
+        assert_eq!(pipeline(&["MULTI", "INCR a"]).answer(b"-NOPERM\r\n"), Err(Disconnect::Transaction));
         let mut begun = pipeline(&["MULTI", "INCR a"]);
         begun.answer(OK).unwrap();
-        assert_eq!(begun.refuse(&down, b"-"), Err(Disconnect));
+        assert_eq!(begun.refuse(&down, b"-"), Err(Disconnect::Transaction));
         let mut forbidden = pipeline(&["MULTI"]);
         forbidden.answer(b"-NOPERM\r\n").unwrap();
         assert!(forbidden.is_idle());

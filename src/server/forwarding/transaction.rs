@@ -17,6 +17,8 @@ pub enum Verb {
     Publish,
     /// A command that may wait for a key.
     Block,
+    /// See `replay.rs`.
+    Since,
     Other,
 }
 
@@ -81,6 +83,10 @@ impl Transaction {
         self.stage != TransactionStage::None
     }
 
+    pub(super) fn stage(&self) -> TransactionStage {
+        self.stage
+    }
+
     pub fn is_queuing(&self) -> bool {
         self.stage == TransactionStage::Queuing
     }
@@ -137,8 +143,16 @@ impl Transaction {
     }
 }
 
+/// Whether a command may have an effect on the log when it is executed. A command that this server does not know may.
+#[inline]
+pub fn may_write(name: &[u8], class: Class) -> bool {
+    class.writes()
+        || matches!(class, Class::Publish | Class::Unknown)
+        || class == Class::Local && name.eq_ignore_ascii_case(b"exec")
+}
+
 /// Whether the leader can execute the command without changing the state of the connection.
-fn can_be_queued(name: &[u8], class: Class) -> bool {
+pub(super) fn can_be_queued(name: &[u8], class: Class) -> bool {
     let is_harmless = [&b"ping"[..], b"echo", b"time"].iter().any(|word| name.eq_ignore_ascii_case(word));
     is_harmless
         || matches!(

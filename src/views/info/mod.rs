@@ -73,6 +73,8 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add("proxy_reqs", gate.proxy_reqs);
     fields.add("proxy_failed_reqs", gate.proxy_failed_reqs);
     fields.add("proxy_outstanding_reqs", gate.proxy_outstanding_reqs);
+    fields.add("proxy_recovered_reqs", gate.proxy_recovered_reqs);
+    fields.add("proxy_resent_reqs", gate.proxy_resent_reqs);
     fields.add("leader_changes", status.leader_changes);
     fields.add("partial_rollbacks", status.rollback.partial);
     fields.add("full_rollbacks", status.rollback.full);
@@ -335,7 +337,8 @@ mod tests {
         num_nodes num_voting_nodes node0 node1 secret_rotating duplicate_id trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
-        snapshot_in_progress snapshot_wanted_secs proxy_reqs proxy_failed_reqs proxy_outstanding_reqs leader_changes \
+        snapshot_in_progress snapshot_wanted_secs proxy_reqs proxy_failed_reqs proxy_outstanding_reqs \
+        proxy_recovered_reqs proxy_resent_reqs leader_changes \
         partial_rollbacks full_rollbacks rollback_pending_keys transfers failed_transfers \
         stalled disk_stalls main_stalls held_clients held_bytes \
         released_batches failed_clients immediate_batches follower_reads lease_ms_left corrupt_entries repaired_entries first_hole trusted \

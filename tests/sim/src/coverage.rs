@@ -180,6 +180,11 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
         Feature::Habits,
         &[
             "client disconnected by forwarding",
+            "connection closed by the leader for a node",
+            "reply taken from the log",
+            "command in doubt sent again",
+            "transaction adopted by forwarding",
+            "watch checked in the log",
             "client waited for a leader",
             "clients paused by a user",
             "command forwarded in a burst",
@@ -302,6 +307,10 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
 /// What is too rare to be expected of a few hundred seeds.
 pub const RARE: &[&str] = &[
     "copy of META made anew",
+    "doubt ended by a gap",
+    "doubt ended by its time",
+    "doubt ended without a reply",
+    "watched key changed at another leader",
     "copy took over",
     "paused command ended with the leadership",
     "crashed while a part was written",

@@ -1,16 +1,16 @@
 //! Models `src/link/forwarding/`: the connections on which a node sends its clients' commands to the leader's server.
 //!
-//! The outcomes are as true as the real ones, and no more: a batch that has left is of unknown outcome when its
-//! connection breaks, whether or not it has arrived.
+//! The outcomes are as true as the real ones, and no more: a batch that has left is in doubt when its connection breaks,
+//! whether or not it has arrived.
 
 use crate::coverage;
 use crate::network::Host;
 use crate::random::Random;
-use crate::redis::{Delivery, Reply, Request};
+use crate::redis::{nonce_of, Delivery, Reply, Request};
 use crate::simulation::{Event, Simulation};
-use redisraft::link::{BatchOutcome, Forward, Forwarded};
+use redisraft::link::{Aside, BatchOutcome, Forward, Forwarded};
 use redisraft::model::bridge::{ToLinks, ToMain};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.
 const LAST_WORD_US: u64 = 1_000_000;
@@ -24,9 +24,10 @@ struct Connection {
     client: u64,
     to: End,
     address: String,
-    /// The number of the last batch, and how many of its commands are unanswered.
+    /// The number of the last batch, and the origins and numbers of its unanswered requests.
     batch: u64,
-    unanswered: usize,
+    unanswered: VecDeque<(u64, u64)>,
+    is_tagged: bool,
     /// When the last bytes so far arrive, in each direction.
     there_us: u64,
     back_us: u64,
@@ -64,10 +65,16 @@ impl Simulation {
                 ToLinks::ForwardTo { address: Some(address) } => {
                     for connection in self.forwarders.found(|one| one.from == from && one.address != address)
                     {
-                        match self.forwarders.connections[&connection].unanswered {
+                        match self.forwarders.connections[&connection].unanswered.len() {
                             0 => self.close_forwarder(connection),
                             _ => self.queue.after(LAST_WORD_US, Event::ForwarderBreaks { connection }),
                         }
+                    }
+                }
+                ToLinks::Abandon { client } => {
+                    let has_receipts = |id: &u64| self.forwarders.connections[id].is_tagged;
+                    if let Some(id) = self.forwarders.of_client(from, client).filter(has_receipts) {
+                        self.break_forwarder(id);
                     }
                 }
                 ToLinks::EndForward { client } => self
@@ -88,15 +95,17 @@ impl Simulation {
         let (now_us, is_faulty) = (self.now_us(), !self.healed);
         let Forwarders { connections, random } = &mut self.forwarders;
         let connection = connections.get_mut(&id).expect("it was found or made");
-        assert_eq!(connection.unanswered, 0, "P2: a client has one batch under way");
-        (connection.batch, connection.unanswered) = (batch.number, batch.commands.len());
+        assert!(connection.unanswered.is_empty(), "P2: a client has one batch under way");
+        let mut first: Vec<Request> = batch.commands.iter().map(|command| Request::decode(command)).collect();
+        (connection.batch, connection.is_tagged) = (batch.number, batch.tag.is_some());
+        connection.unanswered = first.iter().map(|request| (request.origin, request.number)).collect();
         let (host, life) = connection.to;
         if self.network.is_cut(from.0, host) {
             return self.queue.after(LAST_WORD_US, Event::ForwarderBreaks { connection: id });
         }
         // The rest of a batch may arrive much later, when the server has another role.
-        let mut first: Vec<Request> = batch.commands.iter().map(|command| Request::decode(command)).collect();
         let rest = first.split_off(1 + random.index(first.len()));
+        first.splice(..0, batch.tag.map(|tag| Request::of_node(vec![tag.into()])));
         for (requests, delay_us) in [(first, 0), (rest, random.long_tailed(5_000))] {
             if !requests.is_empty() {
                 let delay_us = self.network.client_delay_us() + if is_faulty { delay_us } else { 0 };
@@ -139,8 +148,17 @@ impl Simulation {
             (self.connections_made, self.machines[host].process.as_mut().expect("it has a node"));
         process.server.connect_node(id);
         let (client, to, address) = (batch.client, (host, process.life), batch.address.clone());
-        let connection =
-            Connection { from, client, to, address, batch: 0, unanswered: 0, there_us: 0, back_us: 0 };
+        let connection = Connection {
+            from,
+            client,
+            to,
+            address,
+            batch: 0,
+            unanswered: VecDeque::new(),
+            is_tagged: false,
+            there_us: 0,
+            back_us: 0,
+        };
         self.forwarders.connections.insert(id, connection);
         Ok(id)
     }
@@ -160,30 +178,38 @@ impl Simulation {
 
     pub fn reach_forwarder(&mut self, id: u64, reply: Reply) {
         let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
-        connection.unanswered -= 1;
-        let Connection { from, client, batch, .. } = *connection;
-        let outcome = match reply {
-            Reply::SentBack => {
+        let (Connection { from, client, batch, .. }, answer) = (&*connection, reply.encode());
+        let (from, client, batch) = (*from, *client, *batch);
+        let outcome = match Aside::of(answer.as_bytes(), nonce_of(id).as_bytes()) {
+            Some(Aside::Redirection(stream_ids)) => {
                 coverage::mark("forwarded command sent back");
                 self.close_forwarder(id);
-                BatchOutcome::Elsewhere { stream_ids: Vec::new() }
+                BatchOutcome::Elsewhere { stream_ids }
             }
-            reply => BatchOutcome::Replies(vec![reply.encode().into()]),
+            Some(Aside::Note(words)) => BatchOutcome::Note(words),
+            None => {
+                connection.unanswered.pop_front().expect("P2: a reply has a request");
+                BatchOutcome::Replies(vec![answer.into()])
+            }
         };
         self.report(from, client, batch, outcome);
     }
 
     /// An idle connection ends without a report.
     pub fn break_forwarder(&mut self, id: u64) {
-        let Some(&Connection { from, client, batch, unanswered, .. }) = self.forwarders.connections.get(&id)
-        else {
-            return;
-        };
+        let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
+        let unanswered = std::mem::take(&mut connection.unanswered);
+        let Connection { from, client, batch, is_tagged, .. } = *connection;
         self.close_forwarder(id);
-        if unanswered > 0 {
-            coverage::mark("forwarded command of unknown outcome");
-            self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
+        if unanswered.is_empty() {
+            return;
         }
+        coverage::mark("forwarded command of unknown outcome");
+        if !is_tagged {
+            return self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
+        }
+        unanswered.into_iter().for_each(|(origin, number)| self.history.doubt(origin, number));
+        self.report(from, client, batch, BatchOutcome::InDoubt { nonce: nonce_of(id).into() });
     }
 
     /// The process on this machine has ended.

@@ -14,11 +14,19 @@ pub struct History {
     pub unknown: u64,
     /// The origins and numbers of the requests that a server has executed, or whose client was told that none has.
     settled: BTreeSet<(u64, u64)>,
+    /// The requests that were lost with a connection between two nodes. Such a one may run again if it has had no effect on
+    /// the log, and only the order of the operations can tell that.
+    in_doubt: BTreeSet<(u64, u64)>,
+    /// The connections of clients for which a leader could not have logged a reply in the turn of its command.
+    unlogged: BTreeSet<u64>,
 }
 
 impl History {
     /// A server has executed the request. Whether that is committed makes no difference: its client cannot know.
     pub fn executed(&mut self, origin: u64, number: u64) {
+        if self.in_doubt.contains(&(origin, number)) {
+            return;
+        }
         let first = self.settled.range((origin, number)..(origin + 1, 0)).next().map(|(_, first)| *first);
         assert!(
             first != Some(number),
@@ -26,6 +34,20 @@ impl History {
         );
         assert!(first.is_none(), "P2: request {number} of connection {origin} is executed after {first:?}");
         self.settled.insert((origin, number));
+    }
+
+    pub fn doubt(&mut self, origin: u64, number: u64) {
+        self.in_doubt.insert((origin, number));
+        self.settled.remove(&(origin, number));
+    }
+
+    pub fn note_unlogged(&mut self, origin: u64) {
+        self.unlogged.insert(origin);
+    }
+
+    /// Forwarding has disconnected a client for lack of a reply in the log.
+    pub fn lacked_reply(&self, origin: u64) {
+        assert!(self.unlogged.contains(&origin), "P9: the client of connection {origin} is not answered");
     }
 
     /// The client was told that the request was not executed.
@@ -88,7 +110,7 @@ impl History {
     pub fn unknown(&mut self, (bundle, step): (u32, &Step), sent_us: u64, watched: Option<u64>) {
         let operation = match step {
             Step::Get | Step::Watch | Step::ReadAll | Step::WatchOnly | Step::Multi | Step::Exec => return,
-            Step::Call { .. } => unreachable!("only threads make calls"),
+            Step::Call { .. } | Step::OfNode(_) => unreachable!("only threads make calls"),
             Step::Set { value } | Step::SetExpiring { value, .. } => Operation::SetRegister { value: *value },
             Step::Delete => Operation::DeleteRegister { removed: None },
             Step::Increment => Operation::Increment { count: None },

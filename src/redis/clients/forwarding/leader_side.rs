@@ -1,12 +1,16 @@
 //! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its errands
-//! (`server/forwarding/library.rs`).
+//! (`server/forwarding/library.rs`, `server/forwarding/doubts.rs`).
 
 use crate::link::{challenge, proven_secret, ForwardedSession, DECLINED, ONLY_FOR_NODES};
+use crate::model::receipts::BatchName;
 use crate::model::tree::Tree;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
+use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
+use crate::redis::sys::internals::sender;
+use crate::redis::sys::output;
 use crate::server::forwarding::Nodes;
 use crate::server::scripts::{hides_writes, HIDES_WRITES};
 use crate::server::slots::rules::Breach;
@@ -21,6 +25,40 @@ fn ask_for_proof(ctx: &Ctx, nodes: &Nodes, is_pipelined: bool) -> Result<Done, S
     let nonce = challenge().map_err(|error| format!("ERR the system gives no random numbers: {error}"))?;
     nodes.greet(ctx.client_id(), &nonce, is_pipelined);
     Ok(ctx.reply_bulk(nonce.as_bytes()))
+}
+
+fn offer_receipts(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
+    if ctx.can_block() {
+        sender::learn(ctx.client_id());
+    }
+    // The filter could not take a tag off. The other node takes this for the answer of an earlier release.
+    if !sender::is_known() {
+        return Ok(ctx.wrong_arity());
+    }
+    let done = ask_for_proof(ctx, &state.forwarding.nodes, true)?;
+    // Only the main thread can write replies before the end of its turn. Redis 8 keeps a client there once it was blocked.
+    if output::has_thread(ctx.client_id()) {
+        Blocked::new(ctx).into_iter().for_each(Blocked::release);
+    }
+    Ok(done)
+}
+
+/// The answer to an errand that needs the leader, if this server cannot run it now.
+pub fn redirection_of_errand(state: &Serving, client: u64) -> Option<String> {
+    let nodes = &state.forwarding.nodes;
+    if !nodes.has(client) {
+        return Some(ONLY_FOR_NODES.into());
+    }
+    let can_run =
+        nodes.is_proven(client) && !nodes.is_fenced(client) && state.gate.is_open() && !state.is_in_command();
+    (!can_run).then(|| nodes.redirect(client, &[], None))
+}
+
+/// `RAFT.FORWARD CLOSE <nonce> <batch>`.
+fn close(ctx: &Ctx, state: &'static Serving, nonce: &[u8], batch: BatchName) -> Result<Done, String> {
+    redirection_of_errand(state, ctx.client_id()).map_or(Ok(()), Err)?;
+    state.forwarding.nodes.close(&mut super::host(state), nonce, batch);
+    Ok(ctx.reply_status("OK"))
 }
 
 fn admit(
@@ -101,12 +139,15 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
         [_] if !module_settings::current().follower_proxy => Err(DECLINED.into()),
         [_] => ask_for_proof(ctx, nodes, false),
         [_, option] if option.bytes().eq_ignore_ascii_case(b"pipeline") => ask_for_proof(ctx, nodes, true),
+        [_, option] if option.is("receipts") => offer_receipts(ctx, state),
         [_, verb, argument] if verb.is("give") || verb.is("fetch") => {
             run_errand(ctx, state, verb, argument.bytes())
         }
-        [_, user, database, proof] => {
-            admit(ctx, state, user.bytes(), database.lossy().parse().ok(), proof.bytes(), has_shared)
-        }
+        // A user may have the name `CLOSE`, but no proof is the name of a batch.
+        [_, first, second, third] => match BatchName::parse(third.bytes()).filter(|_| first.is("close")) {
+            Some(batch) => close(ctx, state, second.bytes(), batch),
+            None => admit(ctx, state, first.bytes(), second.lossy().parse().ok(), third.bytes(), has_shared),
+        },
         _ => Ok(ctx.wrong_arity()),
     };
     result.unwrap_or_else(|reason| ctx.reply_error(&reason))

@@ -3,9 +3,10 @@
 mod leader_side;
 pub mod mirror;
 
-pub use leader_side::forward_command;
+pub use leader_side::{forward_command, redirection_of_errand};
 
 use crate::link::ForwardedSession;
+use crate::model::bridge::receipts::SharedReceipts;
 use crate::model::clock;
 use crate::model::status::Status;
 use crate::redis::acl;
@@ -16,12 +17,12 @@ use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, client_list, timers, CallReply, Ctx, Done, How, OwnedStr, Str};
 use crate::redis::sys::internals::placeholder::{self, Placeholder};
-use crate::redis::sys::internals::{self, sender, symbols};
+use crate::redis::sys::internals::{self, marks, sender, symbols};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
 use crate::server::commands::Known;
 use crate::server::dispatch::{wrapped, Admits};
-use crate::server::forwarding::{Call, Effect, Fact, Handles, Host, Route};
+use crate::server::forwarding::{Call, Copies, Description, Effect, Fact, Handles, Host, Route};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -140,6 +141,7 @@ impl Host<Real> for Server<'_> {
             Fact::HasSentinelClients => state.bridge.has_sentinel_clients(),
             Fact::HasHungUp(id) => output::has_hung_up(id),
             Fact::AwaitsLogin(id) => state.awaits_login(id),
+            Fact::HasReplies(id) => output::has_replies(id),
             Fact::MayWatch(id) => state.clients.get(id).watches,
         }
     }
@@ -174,8 +176,48 @@ impl Host<Real> for Server<'_> {
             Effect::GaveUp => signals::set_forwarding(false),
             Effect::WatchUser => state.watch_user(ctx),
             Effect::LearnSender(id) => sender::learn(id),
+            Effect::Flush(id) => output::flush(id),
+            Effect::Log(word) => marks::write_ping(ctx, word),
+            Effect::DiscardTransaction(id) => {
+                symbols::end_transaction(id);
+                state.clients.change(id, |client| {
+                    client.transaction = None;
+                    client.end_watch();
+                });
+            }
+            Effect::Explain(id, reason) => log::info!("closing client {id}: {reason}"),
             Effect::SuspectTransactions => state.clients.suspect_watchers(client_list::newest(ctx)),
         }
+    }
+
+    fn receipts(&self) -> &SharedReceipts {
+        &self.state.bridge.receipts
+    }
+
+    fn copies(&self) -> &Copies {
+        output::copies()
+    }
+
+    fn stream_offset(&self) -> u64 {
+        output::stream_offset()
+    }
+
+    fn describe(&self, id: u64) -> Option<Description> {
+        let (state, listed) = (self.state, client_list::one(self.ctx, id)?);
+        let record = state.clients.get(id);
+        // The server would run a postponed command outside of the transaction. Nothing would track the keys of queued reads.
+        let is_stuck = listed.queued.is_some() && (api::is_blocked(id) || state.tracks(id));
+        let has_unseen_watch = state.clients.is_suspected(id) || state.transactions.has_unseen_watch.get();
+        if is_stuck || has_unseen_watch || record.is_aborted() || record.has_lost_watch {
+            return None;
+        }
+        let forwarded_session = ForwardedSession {
+            user: users::name_of(id)?.bytes().to_vec(),
+            database: api::database_of(id)?,
+            resp3: listed.speaks_resp3,
+            leaves_untouched: record.leaves_untouched,
+        };
+        Some(Description { forwarded_session, queued: listed.queued, is_dirty: listed.flags.contains('d') })
     }
 
     fn reserve(&mut self, client: u64) -> Placeholder {

@@ -26,6 +26,7 @@ struct Jobs {
     write_state: usize,
     written: usize,
     wait: Act,
+    write: Ask,
     free_written: Ask,
 }
 
@@ -41,7 +42,14 @@ pub fn find() -> Result<(), String> {
         let (read_state, written) = fields(&bytes).ok_or(UNKNOWN_CLIENT)?;
         check_written(written)?;
         let (wait, free_written) = (function(c"waitForClientIO")?, function(c"postWriteToClient")?);
-        Jobs { read_state, write_state: read_state + 1, written, wait, free_written }
+        Jobs {
+            read_state,
+            write_state: read_state + 1,
+            written,
+            wait,
+            write: function(c"_writeToClient")?,
+            free_written,
+        }
     };
     JOBS.get_or_init(|| jobs);
     Ok(())
@@ -96,6 +104,20 @@ pub(in crate::redis::sys) fn is_being_read(client: Client) -> bool {
 /// command that the thread has parsed, and panic at the next one.
 pub fn has_unseen_input(id: u64) -> bool {
     Client::find(id).is_some_and(is_being_read)
+}
+
+/// Writes some of the output of a client whose last job the main thread has not finished, for which `writeToClient` does
+/// nothing. Returns `false` if the client has no such job. To be called within [`Client::alone`].
+pub(in crate::redis::sys) fn write_between_jobs(client: Client) -> bool {
+    let has_job = |jobs: &&Jobs| !is_idle(client, jobs.read_state) || !is_idle(client, jobs.write_state);
+    let Some(jobs) = JOBS.get().filter(has_job) else { return false };
+    // SAFETY: the main thread, and a live client that no thread uses and whose last write is settled.
+    unsafe {
+        (jobs.write)(client.pointer());
+        (jobs.free_written)(client.pointer());
+        client.pointer().byte_add(jobs.written).cast::<c_int>().write(0);
+    }
+    true
 }
 
 /// Waits for a thread that writes to the client, and frees the replies that it has written. The server finishes the job

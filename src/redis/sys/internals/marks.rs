@@ -83,8 +83,7 @@ pub fn write_first(mark: Mark) {
 }
 
 fn write_in(database: c_int, mark: Mark) {
-    let numbers = mark.words();
-    feed(database, b"RAFT.MARK", &numbers);
+    feed(database, b"RAFT.MARK", &mark.words());
 }
 
 /// Appends another command that only the capture reads. No effects may be waiting for the stream.
@@ -97,8 +96,13 @@ pub fn write_note(database: c_int, name: &CStr, arguments: &[String]) {
     feed(database, name.to_bytes(), arguments);
 }
 
-fn feed(database: c_int, name: &[u8], arguments: &[String]) {
-    let words = [name].into_iter().chain(arguments.iter().map(String::as_bytes));
+/// Appends receipts. No effects may be waiting for the stream.
+pub fn write_ping(ctx: &Ctx, word: &[u8]) {
+    feed(ctx.selected_database(), b"PING", &[word]);
+}
+
+fn feed(database: c_int, name: &[u8], arguments: &[impl AsRef<[u8]>]) {
+    let words = [name].into_iter().chain(arguments.iter().map(AsRef::as_ref));
     let owned: Vec<OwnedStr> = words.map(OwnedStr::new).collect();
     let words = OwnedStr::borrow_all(&owned);
     let (argv, argc) = Str::vector(&words);

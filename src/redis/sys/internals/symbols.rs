@@ -169,6 +169,14 @@ pub(in crate::redis::sys) unsafe fn discard_transaction(client: Client) {
     (symbols().discard)(client.pointer());
 }
 
+/// Discards the transaction of a client, and ends its watch. To be called between two commands.
+pub fn end_transaction(id: u64) {
+    if let Some(client) = Client::find(id) {
+        // SAFETY: no command is running.
+        client.alone(|| unsafe { discard_transaction(client) });
+    }
+}
+
 /// Watches `key` as `WATCH` does, unless the client is in a transaction.
 pub fn watch(id: u64, key: &Str) {
     if let Some(client) = Client::find(id).filter(|_| !api::is_in_transaction(id)) {

@@ -43,6 +43,16 @@ pub fn has_replies(id: u64) -> bool {
     Client::find(id).is_some_and(Client::has_replies)
 }
 
+/// Makes the server write some of the client's output now.
+pub fn flush(id: u64) {
+    Client::find(id).into_iter().for_each(Client::flush);
+}
+
+/// Whether the client belongs to an I/O thread of Redis 8.
+pub fn has_thread(id: u64) -> bool {
+    Client::find(id).is_some_and(Client::has_thread)
+}
+
 /// Whether the client has replies that have not left, be they at the gate.
 pub fn has_unsent(id: u64) -> bool {
     has_replies(id) || with_client(id, |gate, client| gate.keeps(client.socket)).unwrap_or(false)

@@ -90,6 +90,7 @@ fn intercept<'b, const KIND: usize>(
     pass: impl FnOnce() -> c_int,
 ) -> c_int {
     let (fd, is_polled) = (connection.fd(), connection.has_write_handler());
+    let copy = super::copies().of(fd);
     let (is_inspected, offer) = with_gate(|gate| {
         let is_inspected = gate.inspect(fd, pieces.clone(), super::moment());
         let offer = match KIND {
@@ -105,6 +106,9 @@ fn intercept<'b, const KIND: usize>(
         Offer::Taken(bytes) => bytes as c_int,
         Offer::Pass | Offer::WouldBlock => would_block(),
     };
+    if let Some(number) = copy.filter(|_| result > 0) {
+        super::copies().add(fd, number, pieces.clone(), result as usize);
+    }
     let unwritten = || pieces.map(<[u8]>::len).sum::<usize>() - result.max(0) as usize;
     if let Some(count @ 1..) = is_inspected.then(unwritten) {
         let error = Errno::last_raw();

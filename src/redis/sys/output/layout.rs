@@ -74,6 +74,8 @@ pub struct Layout {
     read_query: usize,
     send_reply: usize,
     has_replies: Ask,
+    /// Valkey ignores the second argument by the C calling convention.
+    write: unsafe extern "C" fn(*mut c_void, has_handler: c_int) -> c_int,
     queue_write: Act,
     free_later: Act,
     /// The addresses of `server.master_repl_offset` and `ProcessingEventsWhileBlocked`.
@@ -152,6 +154,7 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
             read_query: symbol(c"readQueryFromClient")? as usize,
             send_reply: symbol(c"sendReplyToClient")? as usize,
             has_replies: function(c"clientHasPendingReplies")?,
+            write: function(c"writeToClient")?,
             queue_write: function(c"putClientInPendingWriteQueue")?,
             free_later: function(c"freeClientAsync")?,
             offset: find_offset(replid)?,
@@ -370,6 +373,13 @@ impl<'a> Client<'a> {
             .map(c_int::from)
     }
 
+    /// Whether the client goes back to an I/O thread of Redis 8 after its command. Its number follows the connection.
+    pub(super) fn has_thread(self) -> bool {
+        // SAFETY: as for `thread`.
+        matches!(layout().threads, Threads::Loops(..))
+            && unsafe { self.pointer.cast::<u8>().add(24).read() } != 0
+    }
+
     /// Runs `work` while no I/O thread uses the client or remembers a place in its output. The caller must not have the
     /// gate's lock, which a thread may need.
     pub(in crate::redis::sys) fn alone<T>(self, work: impl FnOnce() -> T) -> T {
@@ -413,6 +423,19 @@ impl<'a> Client<'a> {
                 connection.set_handler(layout.slots.set_read_handler, layout.read_query);
             }
             self.schedule_write();
+        });
+    }
+
+    /// Writes some of the client's output now, unless the client belongs to a thread of Redis 8.
+    pub(super) fn flush(self) {
+        if self.thread().is_some() {
+            return;
+        }
+        self.alone(|| {
+            if !io_jobs::write_between_jobs(self) {
+                // SAFETY: the main thread, and a live client, which the server frees only later if the write fails.
+                unsafe { (layout().write)(self.pointer, c_int::from(self.connection().has_write_handler())) };
+            }
         });
     }
 

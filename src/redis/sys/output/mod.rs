@@ -17,13 +17,17 @@ mod sockets;
 mod tls;
 pub mod yielding;
 
-pub use clients::{at_gate, cut_off, follow_gate, has_hung_up, has_replies, has_unsent, with_client, Pinned};
+pub use clients::{
+    at_gate, cut_off, flush, follow_gate, has_hung_up, has_replies, has_thread, has_unsent, with_client,
+    Pinned,
+};
 pub use layout::{find, is_yielding, sharing_pauses, stream_offset, Client};
 pub use sockets::System;
 
+use crate::server::forwarding::Copies;
 use crate::server::gate::{Gate, Moment, Outlet, Socket, Written};
 use std::sync::atomic::{fence, Ordering};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 static OUTLET: OnceLock<Outlet<System>> = OnceLock::new();
 
@@ -37,6 +41,11 @@ pub fn start(gate: Gate, wake: Box<dyn Fn() + Send + Sync>) -> Result<Socket, St
 
 pub fn outlet() -> &'static Outlet<System> {
     OUTLET.get().expect("started at load")
+}
+
+pub fn copies() -> &'static Copies {
+    static COPIES: LazyLock<Copies> = LazyLock::new(Copies::default);
+    &COPIES
 }
 
 pub fn with_gate<T>(work: impl FnOnce(&mut Gate) -> T) -> T {

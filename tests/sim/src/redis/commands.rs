@@ -58,6 +58,8 @@ pub enum Step {
     WatchOnly,
     Multi,
     Exec,
+    /// What a forwarding node adds to the requests of its clients: a tag, an errand, or the command that spoils a transaction.
+    OfNode(Words),
     /// `RAFT.STEP`, `RAFT.CHANGES` or `RAFT.RESTORING`, by a thread of the server's own process or of another one.
     Call {
         words: Words,
@@ -76,6 +78,7 @@ impl Step {
             Step::WatchOnly => b"WATCH",
             Step::Multi => b"MULTI",
             Step::Exec => b"EXEC",
+            Step::OfNode(words) if words.len() > 1 => b"RAFT.FORWARD",
             _ => b"DATA",
         }
     }
@@ -85,7 +88,8 @@ impl Step {
         let (class, shows) = match self {
             Step::Get | Step::ReadAll | Step::Watch => (Class::Read, Shows::Keys),
             Step::WatchOnly | Step::Multi => (Class::Transaction, Shows::Nothing),
-            Step::Exec | Step::Call { .. } => (Class::Local, Shows::Nothing),
+            Step::OfNode(words) if words.len() == 1 => (Class::Unknown, Shows::Nothing),
+            Step::Exec | Step::Call { .. } | Step::OfNode(_) => (Class::Local, Shows::Nothing),
             _ => (Class::Write, Shows::Anything),
         };
         let is_script = matches!(self, Step::WriteAll { .. });
@@ -109,15 +113,29 @@ impl Request {
             Step::WatchOnly => (8, 0, 0),
             Step::Multi => (9, 0, 0),
             Step::Exec => (10, 0, 0),
-            Step::Watch | Step::CompareAndSet { .. } | Step::Call { .. } => (u64::MAX, 0, 0),
+            Step::Watch | Step::CompareAndSet { .. } | Step::Call { .. } | Step::OfNode(_) => {
+                (u64::MAX, 0, 0)
+            }
         };
         let numbers = [self.origin, self.number, self.bundle.into(), kind, value, ttl_ms];
         numbers.map(u64::to_le_bytes).as_flattened().try_into().expect("six numbers")
     }
 
+    pub fn of_node(words: Words) -> Request {
+        Request { origin: 0, number: 0, bundle: 0, step: Step::OfNode(words) }
+    }
+
     /// The request of a forwarded command, which is in RESP.
     pub fn decode(command: &[u8]) -> Request {
-        let arguments = &command[command.len() - ARGUMENT_BYTES - 2..];
+        let mut walk = resp::effects(command);
+        let command = walk.step().expect("a whole command");
+        match command.name().starts_with(b"RAFT.") {
+            true => Request::of_node(command.arguments().map(Vec::from).collect()),
+            false => Request::of_arguments(command.argument(1).expect("a request has its arguments")),
+        }
+    }
+
+    pub fn of_arguments(arguments: &[u8]) -> Request {
         let [origin, number, bundle, kind, value, ttl_ms] = std::array::from_fn(|at| {
             u64::from_le_bytes(arguments[8 * at..][..8].try_into().expect("a number"))
         });
@@ -161,8 +179,8 @@ pub enum Reply {
     /// Certainly not executed: a slow script is running.
     Busy,
     Queued,
-    /// The redirection that a forwarding node gets.
-    SentBack,
+    /// A redirection or a note for a forwarding node.
+    Aside(String),
     /// Certainly not executed: the error of the check of its slot.
     Stopped(String),
     /// To a [`Step::Call`].
@@ -170,7 +188,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// One line. Those that forwarding reads or writes itself are as in RESP.
+    /// One line of RESP. Those that forwarding reads or writes itself are as on a real server.
     pub fn encode(&self) -> String {
         let text = |number: &Option<u64>| number.map_or(String::new(), |number| number.to_string());
         let line = match self {
@@ -180,13 +198,13 @@ impl Reply {
             Reply::Refused => "-MISCONF".into(),
             Reply::Busy => "-BUSY".into(),
             Reply::NoLeader => "-CLUSTERDOWN".into(),
-            Reply::Number(number) => format!(": {number}"),
-            Reply::Register(register) => format!("$ {}", text(register)),
+            Reply::Number(number) => format!("+: {number}"),
+            Reply::Register(register) => format!("+$ {}", text(register)),
             Reply::All { register, counter, list } => list
                 .iter()
-                .fold(format!("* {} {counter}", text(register)), |line, value| format!("{line} {value}")),
-            Reply::Stopped(error) => format!("-{error}"),
-            Reply::Moved { .. } | Reply::SentBack | Reply::Called(_) => {
+                .fold(format!("+* {} {counter}", text(register)), |line, value| format!("{line} {value}")),
+            Reply::Stopped(error) | Reply::Aside(error) => format!("-{error}"),
+            Reply::Moved { .. } | Reply::Called(_) => {
                 panic!("{self:?} is passed on by a forwarding node")
             }
         };
@@ -203,9 +221,9 @@ impl Reply {
             ["-BUSY"] => Reply::Busy,
             ["-CLUSTERDOWN" | "-TRYAGAIN", ..] => Reply::NoLeader,
             ["-MOVED", _, address] => Reply::Moved { address: address.to_string() },
-            [":", word] => Reply::Number(number(word)),
-            ["$", register] => Reply::Register(register.parse().ok()),
-            ["*", register, counter, list @ ..] => Reply::All {
+            ["+:", word] => Reply::Number(number(word)),
+            ["+$", register] => Reply::Register(register.parse().ok()),
+            ["+*", register, counter, list @ ..] => Reply::All {
                 register: register.parse().ok(),
                 counter: number(counter),
                 list: list.iter().map(number).collect(),
@@ -230,6 +248,10 @@ pub struct Watched {
 impl Watched {
     pub fn new(dataset: &Dataset, bundle: u32) -> Watched {
         Watched { bundle, version: dataset.version(TEXT_DB, &key('r', bundle)) }
+    }
+
+    pub fn dirty(self) -> Watched {
+        Watched { version: u64::MAX, ..self }
     }
 
     pub fn is_changed(self, dataset: &Dataset) -> bool {
@@ -258,7 +280,7 @@ pub fn slot_of(bundle: u32) -> u16 {
 
 pub fn keys_of(bundle: u32, step: &Step) -> Vec<Vec<u8>> {
     let kinds = match step {
-        Step::Multi | Step::Exec | Step::Call { .. } => "",
+        Step::Multi | Step::Exec | Step::Call { .. } | Step::OfNode(_) => "",
         Step::ReadAll | Step::WriteAll { .. } => "rcl",
         Step::Increment => "c",
         Step::Append { .. } => "l",
@@ -322,7 +344,7 @@ impl Master<'_> {
                 read(self.dataset, bundle, step).expect("a step that only reads")
             }
             Step::WatchOnly | Step::Multi | Step::Exec => unreachable!("the server keeps the transaction"),
-            Step::Call { .. } => unreachable!("the module answers a call"),
+            Step::Call { .. } | Step::OfNode(_) => unreachable!("the module answers a call"),
             Step::Set { value } => self.set(&register, *value, None),
             Step::SetExpiring { value, ttl_ms } => self.set(&register, *value, Some(self.wall_ms + ttl_ms)),
             Step::Delete => Reply::Number(self.write(TEXT_DB, &[b"DEL", &register])),

@@ -42,6 +42,9 @@ impl Server {
 
     /// The server has read a request.
     pub(super) fn filter(&mut self, id: u64, request: Request, turn: &mut Turn) {
+        if self.takes_tag(id, &request, turn) {
+            return;
+        }
         let known = request.step.known();
         let is_wrapped = match self.script.as_ref().is_some_and(|script| script.is_wrapped) {
             true => self.filter_while_busy(id, &request, &known, turn),
@@ -73,6 +76,7 @@ impl Server {
         self.registered.remove(id);
         let is_claimed = self.is_claimed(id, &request.step, known, turn);
         let (record, admits) = (self.clients.get(id), self.gate.admits());
+        self.note_own(id, request, is_claimed, turn);
         let is_stopped = self.is_stopped(id, request);
         let is = |fact| match fact {
             Fact::IsForwarded => is_claimed,
@@ -104,7 +108,7 @@ impl Server {
     /// The same for the second filter, which alone sees a request while the module runs a slow script.
     fn filter_while_busy(&mut self, id: u64, request: &Request, known: &Known, turn: &mut Turn) -> bool {
         coverage::mark("command came during a script inside the module");
-        self.forwarding(turn, |all, host| all.follower.came_while_busy(host, id));
+        self.forwarding(turn, |all, host| all.came_while_busy(host, id, request.step.name(), known.class));
         let is_stopped = self.is_stopped(id, request);
         let verdict =
             dispatch::while_busy(known, |fact| fact == Fact::IsStopped && is_stopped || self.is(id, fact));
@@ -135,6 +139,9 @@ impl Server {
         let Filtered { request, is_wrapped } = &command;
         let class = request.step.known().class;
         let is_postponed = self.postpones(id, &command);
+        if let (Step::OfNode(words), false) = (&request.step, *is_wrapped || is_postponed) {
+            return self.run_for_node(id, words, turn);
+        }
         let connection = self.connections.get_mut(&id).expect("it asks");
         if self.script.is_some() && (*is_wrapped || class != Class::Transaction) {
             coverage::mark("command refused during a slow script");

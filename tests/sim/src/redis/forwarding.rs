@@ -2,23 +2,29 @@
 
 use super::commands::{Reply, Request, Step};
 use super::output::client;
+use super::receipts::nonce_of;
 use super::roles::Host;
 use super::server::{Server, Turn};
 use crate::coverage;
 use redisraft::link::ForwardedSession;
+use redisraft::model::bridge::receipts::SharedReceipts;
 use redisraft::model::status::{State, Status};
-use redisraft::server::commands::Known;
+use redisraft::server::commands::{self, Known};
 use redisraft::server::dispatch::Admits;
-use redisraft::server::forwarding::{self, Call, Effect, Fact, Forwarding, Handles, Route};
+use redisraft::server::forwarding::{
+    self, Call, Copies, Description, Effect, Fact, Forwarding, Handles, Route,
+};
+use redisraft::server::gate::Moment;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-const NONCE: &str = "nonce";
-
 #[derive(Default)]
 pub struct Proxy {
     pub forwarding: Rc<Forwarding<Proxy>>,
+    pub copies: Copies,
+    /// The node has been given a snapshot in the place of entries.
+    pub has_skipped_entries: bool,
     /// The client whose command is running.
     caller: u64,
     /// A command waits for the end of a turn.
@@ -51,7 +57,8 @@ impl Server {
     /// Another node has connected, and has proven that it is one.
     pub fn connect_node(&mut self, connection: u64) {
         self.connect(connection, false);
-        self.proxy.forwarding.nodes.greet(connection, NONCE, true);
+        self.proxy.forwarding.nodes.greet(connection, &nonce_of(connection), true);
+        self.proxy.forwarding.nodes.admit(connection, Default::default(), false);
     }
 
     pub(super) fn forwarding<T>(
@@ -66,7 +73,7 @@ impl Server {
     pub(super) fn is_claimed(&mut self, id: u64, step: &Step, known: &Known, turn: &mut Turn) -> bool {
         let name = step.name();
         self.forwarding(turn, |forwarding, host| {
-            forwarding.follower.continues_burst(known.is_plain, || Some(id))
+            forwarding.follower.continues_burst(known, || Some(id))
                 || forwarding.claim(host, || Some(id), name, || None, known.class).is_some()
         })
     }
@@ -89,11 +96,11 @@ impl Server {
             (None, _) => return false,
             (Some(Route::Taken), None) => {}
             (Some(Route::Taken), Some(connection)) => connection.forwarded.push_back(request.number),
-            (Some(Route::Refused(error)), Some(connection)) if error.ends_with(NONCE) => {
+            (Some(Route::Refused(error)), Some(connection)) if error.ends_with(&nonce_of(id)) => {
                 if self.gate.is_open() {
                     coverage::mark("forwarded command fenced off by a leader");
                 }
-                connection.output.push(request.number, Reply::SentBack)
+                connection.output.push(request.number, Reply::Aside(error))
             }
             (route, _) => panic!("{request:?} gets {route:?}"),
         }
@@ -119,6 +126,14 @@ impl Server {
                 follower.disconnect(host, id);
             }
             follower.end_turn(host);
+            let counts = [
+                (&follower.recovered, "reply taken from the log"),
+                (&follower.resent, "command in doubt sent again"),
+            ];
+            counts
+                .into_iter()
+                .filter(|(count, _)| count.take() > 0)
+                .for_each(|(_, name)| coverage::mark(name));
         });
         self.proxy.is_due = false;
     }
@@ -178,6 +193,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             // The replies to writes then wait for the feed.
             Fact::HasTrackers => self.status().node_id % 2 == 0,
             Fact::IsQueuing(id) => server.clients.get(id).transaction.is_some(),
+            Fact::HasReplies(id) => server.connections.get(&id).is_some_and(|one| one.output.has_replies()),
             Fact::MayWatch(id) => server.clients.get(id).watches,
         }
     }
@@ -193,6 +209,20 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
                     server.gate.unpin(client(id));
                 }
             }
+            Effect::Append(id, note) if note.starts_with(b"-NOTE") => {
+                server.reply(id, 0, Reply::Aside(String::from_utf8_lossy(&note[1..]).trim_end().into()))
+            }
+            Effect::Flush(id) => {
+                server.write_to(id..=id, Moment { offset: server.stream.offset, is_yielding: false }, turn)
+            }
+            Effect::Log(word) => server.stream.propagate(0, &[b"PING", word]),
+            Effect::DiscardTransaction(id) => {
+                coverage::mark("transaction adopted by forwarding");
+                let connection = server.connections.get_mut(&id).expect("it was described");
+                (connection.queue, connection.watched) = (None, None);
+                server.clients.change(id, |client| client.runs(commands::Step::Reset));
+            }
+            Effect::Explain(id, reason) => server.judge_disconnection(id, reason, turn),
             Effect::Append(id, replies) => {
                 for (number, reply) in server.numbered(id, replies) {
                     server.reply(id, number, reply);
@@ -223,6 +253,28 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             | Effect::LearnSender(_)
             | Effect::SuspectTransactions => {}
         }
+    }
+
+    fn receipts(&self) -> &SharedReceipts {
+        &self.turn.bridge.receipts
+    }
+
+    fn copies(&self) -> &Copies {
+        &self.server.proxy.copies
+    }
+
+    fn stream_offset(&self) -> u64 {
+        self.server.stream.offset
+    }
+
+    fn describe(&self, id: u64) -> Option<Description> {
+        let (connection, record) = (self.server.connections.get(&id)?, self.server.clients.get(id));
+        let is_stuck = connection.queue.is_some() && !connection.is_read();
+        (!is_stuck && !record.is_aborted() && !record.has_lost_watch).then(|| Description {
+            forwarded_session: self.forwarded_session(),
+            queued: connection.queue.as_ref().map(Vec::len),
+            is_dirty: connection.watched.is_some_and(|watched| watched.is_changed(&self.server.dataset)),
+        })
     }
 
     fn reserve(&mut self, id: u64) -> u64 {

@@ -16,6 +16,7 @@ pub mod keyspace;
 mod maxmemory;
 mod output;
 mod reads;
+mod receipts;
 mod replica;
 mod restoring;
 mod roles;
@@ -28,6 +29,7 @@ mod subscriber;
 
 pub use commands::{read, slot_of, Reply, Request, Step, FIRST_TAGGED};
 pub use dataset::Dataset;
+pub use receipts::nonce_of;
 pub use replica::Applied;
 pub use server::{Delivery, Outcome, Server, Turn};
 

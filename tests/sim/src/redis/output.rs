@@ -5,8 +5,10 @@ use super::server::{Delivery, Server, Turn};
 use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::random::Random;
+use redisraft::server::forwarding::Copies;
 use redisraft::server::gate::{Client, Limits, Moment, Parcel, Sent, Socket, Written};
 use std::collections::VecDeque;
+use std::ops::RangeBounds;
 
 /// Bounds that a few replies reach.
 pub const TIGHT: Limits = Limits { per_client: 6, held: 9, unread: 12, least: 1, uncommitted: 150 };
@@ -35,6 +37,8 @@ pub struct Output {
     /// The server has stopped trying to write, or polling for input, until the gate says otherwise.
     is_refused: bool,
     pub is_parked: bool,
+    /// The last attempt to write has left bytes.
+    was_hindered: bool,
     /// The client reads no released bytes until then.
     unread_until_us: u64,
 }
@@ -68,6 +72,11 @@ impl Output {
         self.written < self.produced || !self.reserved.is_empty()
     }
 
+    /// Whether the server has tried to write some output, and could not.
+    pub fn is_stuck(&self) -> bool {
+        self.written < self.produced && self.was_hindered
+    }
+
     pub fn can_write(&self) -> bool {
         self.written < self.produced && !self.is_refused
     }
@@ -75,6 +84,18 @@ impl Output {
     /// Whether the client waits for bytes that the server has produced, or the server does not look at its socket.
     pub fn is_neglected(&self) -> bool {
         self.sent < self.produced || self.is_parked
+    }
+
+    /// The copy for a receipt gets each reply when its last byte is written.
+    fn wrote(&mut self, count: usize, socket: Socket, copies: &Copies) {
+        let whole = |bytes: u64| (bytes / REPLY_BYTES - self.sent / REPLY_BYTES) as usize;
+        if let Some(number) = copies.of(socket) {
+            for (_, reply) in self.replies.range(whole(self.written)..whole(self.written + count as u64)) {
+                let line = reply.encode();
+                copies.add(socket, number, [line.as_bytes()].into_iter(), line.len());
+            }
+        }
+        self.written += count as u64;
     }
 
     fn send(&mut self, connection: u64, bytes: &[u8], deliveries: &mut Vec<Delivery>) {
@@ -93,9 +114,17 @@ impl Server {
     /// The server writes to its clients: at the end of a turn, or at any moment that nobody has foreseen.
     pub(super) fn write_replies(&mut self, is_yielding: bool, turn: &mut Turn) {
         let moment = Moment { offset: self.stream.offset, is_yielding };
+        self.write_to(.., moment, turn);
+        self.subscriber.iter_mut().for_each(|subscriber| subscriber.write(&mut self.gate, moment));
+        let (kept, connections) =
+            (self.gate.kept_bytes(), self.connections.len() + self.subscriber.iter().len());
+        assert!(kept <= self.limits.total(connections), "B5: the gate keeps {kept} bytes");
+    }
+
+    pub(super) fn write_to(&mut self, ids: impl RangeBounds<u64>, moment: Moment, turn: &mut Turn) {
         // The server protects the caller of a slow script.
         let protected = self.script.as_ref().map(|script| script.caller);
-        for (id, connection) in self.connections.iter_mut().filter(|(id, _)| Some(**id) != protected) {
+        for (id, connection) in self.connections.range_mut(ids).filter(|(id, _)| Some(**id) != protected) {
             let output = &mut connection.output;
             let room = if output.unread_until_us > turn.now_us { 0 } else { SOCKET_BYTES };
             while output.can_write() {
@@ -105,10 +134,10 @@ impl Server {
                         if self.gate.held_since_us().is_some() {
                             coverage::mark("reply passed a held batch");
                         }
-                        output.written = output.produced;
+                        output.wrote(bytes.len(), client(*id).socket, &self.proxy.copies);
                         output.send(*id, &bytes, &mut turn.outcome.deliveries);
                     }
-                    Written::Kept(count) => output.written += count as u64,
+                    Written::Kept(count) => output.wrote(count, client(*id).socket, &self.proxy.copies),
                     Written::Full => break,
                     Written::Shut => {
                         if output.reserved.is_empty() {
@@ -118,11 +147,8 @@ impl Server {
                     }
                 }
             }
+            output.was_hindered = output.written < output.produced;
         }
-        self.subscriber.iter_mut().for_each(|subscriber| subscriber.write(&mut self.gate, moment));
-        let (kept, connections) =
-            (self.gate.kept_bytes(), self.connections.len() + self.subscriber.iter().len());
-        assert!(kept <= self.limits.total(connections), "B5: the gate keeps {kept} bytes");
     }
 
     /// The main thread sends all that is due.

@@ -6,7 +6,7 @@ use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::links::CaptureStage;
 use crate::process::RaftEvent;
-use redisraft::model::bridge::{Epoch, ToMain, ToNode};
+use redisraft::model::bridge::{Answer, Epoch, ToMain, ToNode};
 use redisraft::server::gate::Failed;
 use redisraft::server::roles;
 use redisraft::server::routing::leader_elsewhere;
@@ -52,6 +52,7 @@ impl Server {
             ToMain::Forwarded(report) => {
                 self.forwarding(turn, |all, host| all.follower.answered(host, report))
             }
+            ToMain::Logged(logged) => self.take_logged(logged, turn),
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
             ToMain::Heard(_) => unreachable!("no simulated server is a gateway"),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
@@ -64,7 +65,9 @@ impl Server {
             }
             ToMain::Answer { ticket, answer } => {
                 self.open_tickets.remove(&ticket);
-                turn.outcome.deliveries.push(Delivery::Answer { ticket, answer });
+                if !self.answer_watcher(ticket, &answer) {
+                    turn.outcome.deliveries.push(Delivery::Answer { ticket, answer });
+                }
             }
         }
     }
@@ -120,7 +123,9 @@ impl roles::Host for Host<'_, '_> {
     }
 
     fn give_up_administrators(&mut self) {
-        self.server.open_tickets.clear();
+        for ticket in std::mem::take(&mut self.server.open_tickets) {
+            self.server.answer_watcher(ticket, &Answer::TimedOut);
+        }
     }
 
     fn others_work(&mut self, _: u64) -> bool {
@@ -179,6 +184,7 @@ impl roles::Host for Host<'_, '_> {
         let replid = turn.random.replid();
         server.stream.rename(replid.clone());
         server.wake_readers();
+        server.forwarding(turn, |all, host| all.begin_leading(host));
         server.gate.open(epoch, server.stream.offset);
         Ok((replid, server.stream.offset))
     }
@@ -201,6 +207,7 @@ impl roles::Host for Host<'_, '_> {
         }
         clients.into_iter().for_each(|id| self.server.cut_off(id, self.turn));
         mark.into_iter().for_each(|mark| self.server.mark(mark));
+        self.server.forwarding(self.turn, |all, host| all.adopt_transactions(host));
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
         let queuing = self.server.connections.iter().filter(|(_, one)| one.queue.is_some());
         for id in queuing.map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -238,7 +245,11 @@ impl roles::Host for Host<'_, '_> {
     }
 
     fn seal(&mut self) -> bool {
-        self.server.gate.try_seal(self.server.stream.offset)
+        let is_sealed = self.server.gate.try_seal(self.server.stream.offset);
+        if is_sealed {
+            self.server.forwarding(self.turn, |all, host| all.adopt_transactions(host));
+        }
+        is_sealed
     }
 
     fn unseal(&mut self) -> bool {

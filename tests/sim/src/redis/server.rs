@@ -69,6 +69,10 @@ pub struct Outcome {
     pub applied: Vec<Applied>,
     /// The origins and numbers of the requests that were executed.
     pub executed: Vec<(u64, u64)>,
+    /// The connections of clients whose forwarded commands this leader could not give a whole receipt, and of those that
+    /// this node has disconnected for that.
+    pub unlogged: Vec<u64>,
+    pub lacked_reply: Vec<u64>,
     pub notices: Vec<Notice>,
     /// The server has forked.
     pub child: Option<Child>,
@@ -112,6 +116,10 @@ pub(super) struct Connection {
     pub reading: bool,
     /// The number of the `RAFT.CHANGES` that it waits with.
     pub reads_changes: Option<u64>,
+    /// It waits for the answer to this question about a watched key.
+    pub ticket: Option<Ticket>,
+    /// If it is that of a node: the connection of the client whose request came last.
+    pub serves: u64,
     closed: bool,
 }
 
@@ -122,6 +130,7 @@ impl Connection {
             || self.postponed.is_some()
             || self.reading
             || self.reads_changes.is_some()
+            || self.ticket.is_some()
             || self.is_forwarding
     }
 
@@ -455,6 +464,7 @@ impl Server {
     }
 
     fn close_batch(&mut self, forked: Option<u64>, turn: &mut Turn) {
+        self.log_receipts(turn);
         let is_leased = || {
             let is_leased = turn.bridge.is_confirmed(true, || turn.now_us);
             if is_leased {
@@ -641,6 +651,8 @@ impl Server {
             return subscriber.disconnect();
         }
         self.freed.push(id);
+        let is_unanswered = |one: &&Connection| one.output.has_replies() || !one.is_read();
+        turn.outcome.unlogged.extend(self.connections.get(&id).filter(is_unanswered).map(|one| one.serves));
         if self.connections.remove(&id).is_some_and(|connection| !connection.closed) {
             turn.outcome.deliveries.push(Delivery::Closed { connection: id });
         }

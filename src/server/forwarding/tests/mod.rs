@@ -1,16 +1,21 @@
 //! The invariants, on a server with one client that records what it is told.
 
+mod receipts;
+
 use super::pipeline::encode;
 use super::*;
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
+use crate::model::bridge::receipts::SharedReceipts;
 use crate::model::bridge::ToLinks;
 use crate::model::status::{MemberStatus, State, Status};
+use crate::server::commands::Known;
 use crate::server::dispatch::Admits;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 const CLIENT: u64 = 7;
+const SOCKET: i32 = 70;
 const WAIT: Duration = Duration::from_secs(1);
 
 struct Server {
@@ -32,6 +37,17 @@ struct Server {
     has_hung_up: bool,
     /// The last barrier that was asked for, and the last that was passed.
     barriers: (u64, u64),
+    receipts: SharedReceipts,
+    copies: Copies,
+    gives_receipts: bool,
+    /// The connections that were given up for a later term.
+    abandoned: Vec<u64>,
+    reason: Option<Disconnect>,
+    /// As a leader: the end of its stream, the replies that it has not written, and the receipts that it has logged.
+    offset: u64,
+    unwritten: Vec<u8>,
+    logged: Vec<String>,
+    description: Option<(Option<usize>, bool)>,
 }
 
 impl Handles for Server {
@@ -59,6 +75,7 @@ impl Host<Server> for Server {
         let mut status =
             Status { state: State::Up, node_id: 1, leader_id, leader_addr, members, ..Status::default() };
         (status.term, status.log.lag_ms) = (self.leader.unwrap_or(0), Some(0));
+        status.leader_gives_receipts = self.gives_receipts;
         if self.is_removed {
             (status.state, status.leader_id) = (State::Removed, None);
         }
@@ -72,6 +89,7 @@ impl Host<Server> for Server {
     fn is(&self, fact: Fact) -> bool {
         use Fact::{CanWait, IsConnected, IsMember, KnowsSenders, Proxies, ShowsSenders};
         matches!(fact, IsMember | Proxies | ShowsSenders | KnowsSenders | CanWait | IsConnected(_))
+            || fact == Fact::HasReplies(CLIENT) && !self.unwritten.is_empty()
             || fact == Fact::IsBusy && self.is_busy
             || fact == Fact::IsRemoved && self.is_removed
             || fact == Fact::HasSentinelClients && self.has_sentinel_clients
@@ -83,6 +101,14 @@ impl Host<Server> for Server {
         match effect {
             Effect::TellRaft(ToLinks::Forward(batch)) => self.batches.push(batch),
             Effect::TellRaft(ToLinks::EndForward { client }) => self.ended.push(client),
+            Effect::TellRaft(ToLinks::Abandon { client }) => self.abandoned.push(client),
+            Effect::Explain(_, reason) => self.reason = Some(reason),
+            Effect::Log(word) => self.logged.push(String::from_utf8_lossy(word).replace("\r\n", ";")),
+            Effect::Flush(_) => {
+                let bytes = std::mem::take(&mut self.unwritten);
+                let copy = self.copies.of(SOCKET).expect("only copied output is written early");
+                self.copies.add(SOCKET, copy, [&bytes[..]].into_iter(), bytes.len());
+            }
             Effect::Fill(index, reply) => self.output[index] = reply.to_vec(),
             Effect::Append(_, reply) => self.output.push(reply.to_vec()),
             Effect::Track(_, key) => self.output.push([b"track ", key, b";"].concat()),
@@ -90,6 +116,23 @@ impl Host<Server> for Server {
             Effect::CutOff(_) | Effect::DisconnectLater(_) => self.is_cut_off = true,
             _ => {}
         }
+    }
+
+    fn receipts(&self) -> &SharedReceipts {
+        &self.receipts
+    }
+
+    fn copies(&self) -> &Copies {
+        &self.copies
+    }
+
+    fn stream_offset(&self) -> u64 {
+        self.offset
+    }
+
+    fn describe(&self, _: u64) -> Option<Description> {
+        let (queued, is_dirty) = self.description?;
+        Some(Description { forwarded_session: self.forwarded_session(), queued, is_dirty })
     }
 
     fn reserve(&mut self, _: u64) -> usize {
@@ -163,6 +206,15 @@ impl Server {
             has_sentinel_clients: false,
             has_hung_up: false,
             barriers: (0, 0),
+            receipts: SharedReceipts::default(),
+            copies: Copies::default(),
+            gives_receipts: true,
+            abandoned: Vec::new(),
+            reason: None,
+            offset: 100,
+            unwritten: Vec::new(),
+            logged: Vec::new(),
+            description: None,
         };
         lines.iter().for_each(|line| assert_eq!(server.run(line), Some(Route::Taken), "{line}"));
         server.pass(Duration::ZERO);
@@ -172,16 +224,14 @@ impl Server {
     /// The filter and the wrapper.
     fn run(&mut self, line: &str) -> Option<Route> {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let class = match words[0] {
-            b"MULTI" | b"WATCH" => Class::Transaction,
-            b"SELECT" | b"EXEC" => Class::Local,
-            b"PUBLISH" => Class::Publish,
-            b"GET" => Class::Read,
-            b"XREAD" => Class::Blocking { write: false },
-            _ => Class::Write,
-        };
+        let class = class_of(words[0]);
         let forwarding = self.forwarding.clone();
-        if !forwarding.follower.continues_burst(words[0] == b"INCR", || Some(CLIENT)) {
+        if !forwarding
+            .follower
+            .continues_burst(&Known { class, is_plain: words[0] == b"INCR", ..Known::UNKNOWN }, || {
+                Some(CLIENT)
+            })
+        {
             let word = forwarding.claim(self, || Some(CLIENT), words[0], || None, class);
             if word.is_none() && (class == Class::Local || self.admits.is_open()) {
                 return None;
@@ -213,6 +263,18 @@ impl Server {
 
     fn output(&self) -> String {
         String::from_utf8(self.output.concat()).unwrap()
+    }
+}
+
+fn class_of(name: &[u8]) -> Class {
+    match name {
+        b"MULTI" | b"WATCH" => Class::Transaction,
+        b"SELECT" | b"EXEC" => Class::Local,
+        b"PUBLISH" => Class::Publish,
+        b"GET" => Class::Read,
+        b"XREAD" => Class::Blocking { write: false },
+        b"BRPOP" => Class::Blocking { write: true },
+        _ => Class::Write,
     }
 }
 
@@ -295,7 +357,7 @@ fn a_node_that_leads_again_executes_nothing_after_a_command_that_it_has_redirect
 }
 
 #[test]
-fn a_transaction_is_not_continued_at_another_leader() {
+fn a_watch_at_a_leader_of_an_earlier_release_is_not_continued_at_another() {
     let mut server = Server::after(&["WATCH a", "MULTI", "INCR a", "EXEC"]);
     server.report(redirected());
     server.report(replies(&["+OK\r\n"]));

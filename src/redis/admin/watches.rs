@@ -1,0 +1,47 @@
+//! `RAFT.FORWARD "WATCHED SINCE" <index> <key> ..`: a node has watched these keys for its client at an earlier leader, and has just
+//! watched them here. See `server/forwarding/replay.rs`.
+
+use crate::model::bridge::receipts::WatchQuestion;
+use crate::model::bridge::{Answer, ToNode};
+use crate::model::touched::name_of;
+use crate::redis::admin::{tickets, Admin};
+use crate::redis::clients::forwarding::redirection_of_errand;
+use crate::redis::sys::api::{self, timers, Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::internals::symbols;
+use crate::redis::sys::output;
+use std::time::Duration;
+
+pub fn since_command(ctx: &Ctx, state: &'static Admin, index: &Str, keys: &[&Str]) -> Done {
+    let (serving, client) = (state.serving, ctx.client_id());
+    if let Some(error) = redirection_of_errand(serving, client) {
+        return ctx.reply_error(&error);
+    }
+    // A paused server does not delete a key that has expired, so the log would not tell.
+    let Some(since) = crate::text::number(index.bytes()).filter(|_| !api::is_paused()) else {
+        return fail_transaction(ctx);
+    };
+    // The server ignores the expiry of a key that was over before `WATCH`. This puts it into the log.
+    keys.iter().for_each(|key| _ = ctx.kind_of(ctx.selected_database(), key));
+    let keys = keys.iter().map(|key| name_of(key.bytes())).collect();
+    let reply = move |ctx: &Ctx, answer| match answer {
+        Answer::Count(0) => ctx.reply_status("OK"),
+        Answer::Count(_) => fail_transaction(ctx),
+        _ => ctx.reply_error(&serving.forwarding.nodes.redirect(client, &[], None)),
+    };
+    let epoch = serving.gate.epoch();
+    tickets::block(ctx, state, reply, tickets::GRACE_MS, |ticket| {
+        // The effects of this command are in the stream only when it has ended.
+        timers::after(ctx, Duration::ZERO, move |_| {
+            let question = WatchQuestion { since, keys, epoch, offset: output::stream_offset() };
+            serving.bridge.tell_raft(ToNode::Watched(ticket, question));
+        })
+    })
+}
+
+/// Makes the caller's next `EXEC` answer nil.
+fn fail_transaction(ctx: &Ctx) -> Done {
+    let key = OwnedStr::new(format!("raft: changed for client {}", ctx.client_id()));
+    symbols::watch(ctx.client_id(), &key);
+    ctx.signal_modified(ctx.selected_database(), &key);
+    ctx.reply_status("OK")
+}

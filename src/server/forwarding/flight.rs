@@ -1,0 +1,85 @@
+//! The node that forwards: what the log says of a client's batch, and what follows from that if its connection is lost.
+
+use super::pipeline::Disconnect;
+use crate::link::{Aside, BatchOutcome};
+use crate::model::receipts::{BatchName, Receipt};
+use crate::resp::ReplyEnd;
+use bytes::Bytes;
+use std::time::Duration;
+
+/// The connection of the batch has ended.
+pub struct Doubt {
+    pub nonce: Bytes,
+    pub since: Duration,
+}
+
+#[derive(Default)]
+pub struct Flight {
+    /// Present if the batch has a tag.
+    pub name: Option<BatchName>,
+    /// The replies that the client has been given.
+    pub answered: usize,
+    pub doubt: Option<Doubt>,
+    /// A shutdown has ended the wait of its blocking command, which must not be sent again.
+    pub is_hung_up: bool,
+    /// The leader has closed its connection, and all its receipts are here.
+    pub is_closed: bool,
+    begun: usize,
+    output: Vec<u8>,
+    /// A receipt may be missing for good.
+    has_gap: bool,
+    /// The log ends within this turn of the leader, whose receipts come with its last entry.
+    split_turn: Option<u64>,
+}
+
+impl Flight {
+    pub fn new(name: Option<BatchName>) -> Flight {
+        Flight { name, ..Flight::default() }
+    }
+
+    pub fn add(&mut self, receipt: Receipt) {
+        if receipt.is_last {
+            self.is_closed = true;
+        } else if receipt.offset == self.output.len() {
+            self.begun = receipt.begun;
+            self.output.extend_from_slice(&receipt.output);
+        } else {
+            self.has_gap = true;
+        }
+    }
+
+    pub fn note_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    pub fn note_split(&mut self, turn: u64, is_over: bool) {
+        self.has_gap |= self.split_turn.is_some_and(|other| other != turn);
+        self.split_turn = (!is_over).then_some(turn);
+    }
+
+    /// What the connection would have brought, once the log is final. No command after these replies has had an effect.
+    /// `may_write` tells that for each unanswered command of the batch.
+    pub fn settle(&mut self, may_write: &[bool]) -> Result<Vec<BatchOutcome>, Disconnect> {
+        let nonce = self.doubt.take().expect("only a batch in doubt is settled").nonce;
+        let (mut output, mut outcomes) = (Bytes::from(std::mem::take(&mut self.output)), Vec::new());
+        let mut replies = 0;
+        while let Ok(Some(length)) = ReplyEnd::default().find(&output) {
+            let answer = output.split_to(length);
+            let outcome = match Aside::of(&answer, &nonce) {
+                Some(Aside::Redirection(_)) => return Ok(outcomes),
+                Some(Aside::Note(words)) => BatchOutcome::Note(words),
+                None => BatchOutcome::Replies(vec![answer]),
+            };
+            let is_new = (self.answered..self.answered + may_write.len()).contains(&replies);
+            replies += usize::from(matches!(outcome, BatchOutcome::Replies(_)));
+            outcomes.extend(is_new.then_some(outcome));
+        }
+        let mut unanswered =
+            (self.answered..).zip(may_write).filter(|(at, writes)| *at >= replies && **writes);
+        match unanswered.next() {
+            Some(_) if self.has_gap || self.split_turn.is_some() => Err(Disconnect::Gap),
+            Some((at, _)) if at < self.begun => Err(Disconnect::NoReply),
+            _ => Ok(outcomes),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The node that executes: the receipts of one tagged batch. See `model/receipts.rs`.
+//!
+//! * P9: In the turn in which a command has an effect, a receipt counts it as begun. Its reply is logged in that turn if the
+//!   server has it by then, with all earlier replies to the batch.
+//!
+//! The count comes from the filter, and the replies from the socket. A command that has the one without the other is of
+//! unknown outcome, whatever the reason is.
+
+use super::copies::Copies;
+use super::host::{Effect, Fact, Handles, Host};
+use crate::link::Aside;
+use crate::model::receipts::{Tag, Writer};
+use crate::resp::ReplyEnd;
+use crate::server::gate::{Client, Socket};
+
+pub(super) struct Issuer {
+    pub tag: Tag,
+    client: u64,
+    /// Present while the server's output is copied.
+    socket: Option<Socket>,
+    /// The commands that have come, and those up to the last one that may write.
+    seen: usize,
+    begun: usize,
+    /// That command waits for a key inside the module, which reports when it has been served.
+    is_parked: bool,
+    /// Present while a command may have effects that no receipt covers: the end of the stream before these.
+    active_since: Option<u64>,
+    /// The output that is not logged. Its first `whole` bytes are whole answers, which make `replies` replies in all.
+    output: Vec<u8>,
+    whole: usize,
+    replies: usize,
+    reply: ReplyEnd,
+    /// What the receipts so far say: the commands that were begun, and the bytes of output.
+    logged: (usize, usize),
+}
+
+impl Issuer {
+    pub fn new(tag: Tag, client: Client, copies: &Copies) -> Issuer {
+        let socket = (tag.writes > 0).then_some(client.socket);
+        socket.into_iter().for_each(|socket| copies.begin(socket));
+        Issuer {
+            tag,
+            client: client.id,
+            socket,
+            seen: 0,
+            begun: 0,
+            is_parked: false,
+            active_since: None,
+            output: Vec::new(),
+            whole: 0,
+            replies: 0,
+            reply: ReplyEnd::default(),
+            logged: (0, 0),
+        }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.active_since.is_some()
+    }
+
+    /// A command is about to run. `offset` is the end of the stream if it may write.
+    pub fn count(&mut self, offset: Option<u64>) {
+        (self.seen, self.is_parked) = (self.seen + 1, false);
+        if let Some(offset) = offset {
+            self.begun = self.seen;
+            self.active_since.get_or_insert(offset);
+        }
+    }
+
+    pub fn park(&mut self) {
+        self.is_parked = self.begun == self.seen && self.begun > 0;
+    }
+
+    /// The command that was parked has its reply.
+    pub fn wake(&mut self) {
+        if std::mem::take(&mut self.is_parked) {
+            self.active_since = Some(0);
+        }
+    }
+
+    fn begun(&self) -> usize {
+        self.begun - usize::from(self.is_parked)
+    }
+
+    /// Makes the server write the replies to the commands that were begun, as far as it can.
+    pub fn collect<H: Handles>(&mut self, host: &mut impl Host<H>, nonce: &[u8]) {
+        let Some(socket) = self.socket else { return };
+        loop {
+            if host.is(Fact::HasReplies(self.client)) {
+                host.carry_out(Effect::Flush(self.client));
+            }
+            let has_grown = host.copies().take(socket, &mut self.output);
+            self.read(nonce);
+            if self.replies >= self.begun() || !has_grown {
+                return;
+            }
+        }
+    }
+
+    fn read(&mut self, nonce: &[u8]) {
+        while self.replies < self.begun() {
+            let rest = &self.output[self.whole..];
+            let Ok(Some(length)) = self.reply.find(rest) else { return };
+            self.replies += usize::from(!matches!(Aside::of(&rest[..length], nonce), Some(Aside::Note(_))));
+            (self.whole, self.reply) = (self.whole + length, ReplyEnd::default());
+        }
+    }
+
+    /// Adds a receipt if the batch may have had effects, now that the stream ends at `offset`.
+    pub fn issue(&mut self, offset: u64, writer: &mut Writer, copies: &Copies) {
+        let Some(since) = self.active_since else { return };
+        let begun = self.begun();
+        if offset > since && (begun != self.logged.0 || self.whole > 0) {
+            writer.add(self.tag.name, begun, self.logged.1, &self.output[..self.whole]);
+            self.output.drain(..self.whole);
+            self.logged = (begun, self.logged.1 + std::mem::take(&mut self.whole));
+        }
+        if self.replies >= begun || self.socket.is_none() && begun == self.logged.0 {
+            self.active_since = None;
+            if self.seen >= self.tag.writes && !self.is_parked {
+                self.end_copy(copies);
+                (self.output, self.whole, self.reply) = Default::default();
+            }
+        }
+    }
+
+    /// The connection is gone. A command without a reply may yet write, as that of a module's thread does.
+    pub fn end(&mut self, copies: &Copies, nonce: &[u8]) {
+        self.socket.into_iter().for_each(|socket| _ = copies.take(socket, &mut self.output));
+        self.end_copy(copies);
+        self.read(nonce);
+        if self.replies < self.begun() {
+            self.active_since = self.active_since.map(|_| 0);
+        }
+    }
+
+    pub fn end_copy(&mut self, copies: &Copies) {
+        self.socket.take().into_iter().for_each(|socket| copies.end(socket));
+    }
+}

@@ -1,0 +1,121 @@
+//! The open transactions of the leader's own clients. Its server keeps them, and shows nobody their commands. So they are
+//! written down here, and become forwarded ones when the leadership ends.
+
+use super::pipeline::words_of;
+use super::replay::{self, Replay, MAX_BYTES};
+use super::transaction::{can_be_queued, Verb};
+use crate::consensus::Index;
+use crate::link::ForwardedSession;
+use crate::resp::{effects, write_array_header, write_bulk};
+use crate::server::clients::Client;
+use crate::server::commands::{Class, Known, Step};
+use bytes::Bytes;
+use rustc_hash::FxHashMap;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// What the server says of a client.
+pub struct Description {
+    pub forwarded_session: ForwardedSession,
+    /// How many commands it has queued, if it is after `MULTI`. It queues none once the transaction is bound to fail.
+    pub queued: Option<usize>,
+    /// A key that it watches has changed.
+    pub is_dirty: bool,
+}
+
+#[derive(Default)]
+pub struct Own {
+    /// Each `WATCH`, then `MULTI` and the commands after it.
+    commands: Vec<u8>,
+    /// For each `WATCH`, an entry that was committed before it.
+    watched_since: Vec<Index>,
+    queued: Option<usize>,
+}
+
+/// A transaction that no other node could continue is not here.
+#[derive(Default)]
+pub struct OwnTransactions(RefCell<FxHashMap<u64, Own>>);
+
+impl OwnTransactions {
+    /// Whether [`OwnTransactions::note`] must see this command. `record` is from before it.
+    #[inline]
+    pub fn concerns(record: &Client, known: &Known) -> bool {
+        known.class == Class::Transaction || record.watches || record.transaction.is_some()
+    }
+
+    /// `committed` is `None` unless this server executes the command, and this node may forward later.
+    pub fn note<'w>(
+        &self,
+        (id, record): (u64, &Client),
+        known: &Known,
+        words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+        committed: Option<Index>,
+    ) {
+        let mut all = self.0.borrow_mut();
+        let is_queuing = record.transaction.is_some();
+        if !is_queuing && !record.watches {
+            all.insert(id, Own::default());
+        }
+        let Some(own) = all.get_mut(&id) else { return };
+        let name = words.clone().next().unwrap_or_default();
+        let changes_session =
+            || [&b"select"[..], b"auth", b"hello"].iter().any(|it| name.eq_ignore_ascii_case(it));
+        match (committed, known.step) {
+            (None, _) | (_, Step::Reset) => return drop(all.remove(&id)),
+            (_, Step::Exec | Step::Discard | Step::Multi | Step::Watch) if is_queuing => {
+                return drop(all.remove(&id))
+            }
+            (_, _) if is_queuing && can_be_queued(name, known.class) => {
+                own.queued = own.queued.map(|it| it + 1)
+            }
+            (_, step) if is_queuing || step == Step::Unwatch || changes_session() => {
+                return drop(all.remove(&id))
+            }
+            (Some(index), Step::Watch) => own.watched_since.push(index),
+            (_, Step::Multi) => own.queued = Some(0),
+            _ => return,
+        }
+        write_array_header(&mut own.commands, words.len());
+        words.for_each(|word| write_bulk(&mut own.commands, word));
+        if own.commands.len() > MAX_BYTES {
+            all.remove(&id);
+        }
+    }
+
+    pub fn forget(&self, id: u64) {
+        self.0.borrow_mut().remove(&id);
+    }
+
+    /// In the order of the clients' ids.
+    pub fn take(&self) -> Vec<(u64, Own)> {
+        let mut all: Vec<_> = self.0.take().into_iter().collect();
+        all.sort_by_key(|(id, _)| *id);
+        all
+    }
+}
+
+impl Own {
+    /// Returns `None` if the server has refused `MULTI`, or has taken one unseen.
+    pub fn into_replay(self, description: Description) -> Option<Replay> {
+        let Description { forwarded_session, queued, is_dirty } = description;
+        (queued.is_some() == self.queued.is_some()).then_some(())?;
+        let (has_failed, forwarded_session) = (queued != self.queued, Rc::new(forwarded_session));
+        let (mut replay, mut walk, mut since) =
+            (Replay::default(), effects(&self.commands), self.watched_since.iter());
+        while let Some(command) = walk.step() {
+            let encoded = Bytes::copy_from_slice(command.bytes);
+            let verb = Verb::of(words_of(&encoded).first()?, Class::Local);
+            let step = replay::Step { encoded, forwarded_session: forwarded_session.clone(), verb };
+            match since.next() {
+                // No log reaches that far, so the keys count as changed.
+                Some(_) if has_failed && is_dirty => replay.watch(step, Some(Index::MAX)),
+                Some(index) => replay.watch(step, Some(*index)),
+                None => replay.queue(step),
+            }
+        }
+        if has_failed && !is_dirty {
+            replay.spoil(forwarded_session);
+        }
+        Some(replay)
+    }
+}

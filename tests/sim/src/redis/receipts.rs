@@ -1,0 +1,143 @@
+//! Models `src/redis/clients/forwarding/leader_side.rs` and `src/redis/admin/watches.rs`: what a server does for the nodes
+//! that forward to it, and for transactions that outlive its leadership.
+
+use super::commands::{keys_of, Reply, Request, Step, Watched};
+use super::output::client;
+use super::server::{Server, Turn};
+use crate::coverage;
+use redisraft::groups::call::{parse, Words};
+use redisraft::model::bridge::receipts::WatchQuestion;
+use redisraft::model::bridge::{Answer, Ticket, ToNode};
+use redisraft::model::receipts::{BatchName, Logged, Tag};
+use redisraft::model::touched::name_of;
+use redisraft::server::forwarding::{Disconnect, OwnTransactions, SINCE};
+
+/// When nothing is wrong any more, the log tells the outcome of a command within this time.
+const MAX_DOUBT_US: u64 = 5_000_000;
+
+pub fn nonce_of(connection: u64) -> String {
+    format!("nonce-{connection}")
+}
+
+impl Server {
+    /// A tag is a request of its own here.
+    pub(super) fn takes_tag(&mut self, id: u64, request: &Request, turn: &mut Turn) -> bool {
+        match &request.step {
+            Step::OfNode(words) if words[0].starts_with(Tag::PREFIX.as_bytes()) => {
+                assert!(self.forwarding(turn, |all, host| all.nodes.take_tag(host, client(id), &words[0])));
+                true
+            }
+            Step::OfNode(_) => false,
+            _ => {
+                self.connections.get_mut(&id).expect("it asks").serves = request.origin;
+                false
+            }
+        }
+    }
+
+    pub(super) fn note_own(&mut self, id: u64, request: &Request, is_claimed: bool, turn: &mut Turn) {
+        let (record, known) = (self.clients.get(id), request.step.known());
+        if OwnTransactions::concerns(&record, &known) {
+            let arguments = request.arguments();
+            self.forwarding(turn, |all, host| {
+                let committed = all.own_position(host, id).filter(|_| !is_claimed);
+                all.own.note((id, &record), &known, [request.step.name(), &arguments].into_iter(), committed)
+            });
+        }
+    }
+
+    pub(super) fn run_for_node(&mut self, id: u64, words: &Words, turn: &mut Turn) {
+        let can_run =
+            !self.proxy.forwarding.nodes.is_fenced(id) && self.gate.is_open() && self.script.is_none();
+        match &words[..] {
+            [_] => {
+                self.connections.get_mut(&id).expect("it asks").is_spoiled = true;
+                self.reply(id, 0, Reply::Stopped("ERR unknown command".into()))
+            }
+            _ if !can_run => self.send_back(id),
+            [_, verb, since, arguments] if verb == SINCE => {
+                self.expire(turn.wall_ms);
+                let Request { bundle, step, .. } = Request::of_arguments(arguments);
+                let keys = keys_of(bundle, &step).iter().map(|key| name_of(key)).collect();
+                let since = parse(since).expect("an index");
+                let question =
+                    WatchQuestion { since, keys, epoch: self.gate.epoch(), offset: self.stream.offset };
+                let ticket = self.new_ticket();
+                self.connections.get_mut(&id).expect("it asks").ticket = Some(ticket);
+                turn.bridge.tell_raft(ToNode::Watched(ticket, question));
+            }
+            [_, _, nonce, batch] => {
+                coverage::mark("connection closed by the leader for a node");
+                let batch = BatchName::parse(batch).expect("the name of a batch");
+                self.forwarding(turn, |all, host| all.nodes.close(host, nonce, batch));
+                self.reply(id, 0, Reply::Ok);
+            }
+            _ => panic!("{words:?} is no errand"),
+        }
+    }
+
+    fn send_back(&mut self, id: u64) {
+        let error = self.proxy.forwarding.nodes.redirect(id, &[], None);
+        self.reply(id, 0, Reply::Aside(error));
+    }
+
+    /// Returns whether a connection has waited for this answer.
+    pub(super) fn answer_watcher(&mut self, ticket: Ticket, answer: &Answer) -> bool {
+        let mut connections = self.connections.iter_mut();
+        let Some((&id, connection)) = connections.find(|(_, one)| one.ticket == Some(ticket)) else {
+            return false;
+        };
+        connection.ticket = None;
+        match answer {
+            Answer::Count(0) => coverage::mark("watch checked in the log"),
+            Answer::Count(_) => {
+                coverage::mark("watched key changed at another leader");
+                connection.watched = connection.watched.map(Watched::dirty);
+            }
+            _ => {
+                self.send_back(id);
+                return true;
+            }
+        }
+        self.reply(id, 0, Reply::Ok);
+        true
+    }
+
+    pub(super) fn log_receipts(&mut self, turn: &mut Turn) {
+        self.forwarding(turn, |all, host| all.nodes.end_turn(host));
+        let nodes = self.connections.iter().filter(|(id, _)| self.proxy.forwarding.nodes.has(**id));
+        let stuck = nodes.filter(|(_, one)| one.output.is_stuck() || !one.is_read());
+        turn.outcome.unlogged.extend(stuck.map(|(_, one)| one.serves));
+    }
+
+    pub(super) fn take_logged(&mut self, logged: Vec<Logged>, turn: &mut Turn) {
+        self.proxy.has_skipped_entries |= logged.contains(&Logged::Gap);
+        self.forwarding(turn, |all, host| all.follower.logged(host, logged));
+    }
+
+    /// A command of a surviving node's client is answered, but for the bounds that the manual states.
+    pub(super) fn judge_disconnection(&self, id: u64, reason: Disconnect, turn: &mut Turn) {
+        match reason {
+            Disconnect::Gap => {
+                coverage::mark("doubt ended by a gap");
+                assert!(
+                    self.proxy.has_skipped_entries,
+                    "T2: client {id} lacks a receipt, and no entry was skipped"
+                );
+            }
+            Disconnect::NoReply => {
+                coverage::mark("doubt ended without a reply");
+                turn.outcome.lacked_reply.push(id);
+            }
+            Disconnect::TimedOut => {
+                coverage::mark("doubt ended by its time");
+                let is_late = self.healed_us.is_some_and(|at_us| turn.now_us > at_us + MAX_DOUBT_US);
+                assert!(!is_late, "client {id} stays in doubt, and nothing is wrong");
+            }
+            Disconnect::NoReceipts
+            | Disconnect::Repeated
+            | Disconnect::Shutdown
+            | Disconnect::Transaction => {}
+        }
+    }
+}
