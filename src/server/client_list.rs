@@ -29,7 +29,8 @@ impl Client {
                 .iter()
                 .map(|name| field(name).parse().unwrap_or(0))
                 .fold(0, usize::saturating_add),
-            queued: field("multi=").parse().ok(),
+            // Valkey 8.1 and later also count for a client that only watches.
+            queued: field("multi=").parse().ok().filter(|_| field("flags=").contains('x')),
             speaks_resp3: field("resp=") == "3",
         })
     }

@@ -53,6 +53,7 @@ pub use replay::SINCE;
 pub use subscribers::Patterns;
 
 use super::commands::Class;
+use super::dispatch::Admits;
 use super::scripts;
 use crate::limits::Secret;
 use crate::model::status::State;
@@ -134,6 +135,8 @@ impl<H: Handles> Forwarding<H> {
             Class::Publish => {
                 !host.admits().is_open() && (host.is(Fact::IsMember) || host.is(Fact::IsRemoved))
             }
+            // Redis 7.0 would filter it again after the hand-over, and it would count as begun on this server.
+            Class::Transaction => host.admits() == Admits::NothingNow && is_on(host),
             // Only a client that the module has blocked can be taken along to the next leader.
             Class::Blocking { .. } if host.is(Fact::ShowsSenders) => {
                 client().is_some_and(|id| self.nodes.has(id) || is_on(host))

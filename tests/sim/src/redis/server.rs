@@ -549,7 +549,7 @@ impl Server {
         let ids: Vec<u64> = self.connections.keys().copied().filter(|_| !paused).collect();
         for id in ids {
             // A pipeline that was read is executed to its end, even if its first command holds the client.
-            let Connection { inbox, output, .. } = &self.connections[&id];
+            let Some(Connection { inbox, output, .. }) = self.connections.get(&id) else { continue };
             if inbox.is_empty() || output.is_parked || self.gate.refuses(client(id).socket, true) {
                 continue;
             }
