@@ -264,7 +264,7 @@ pub enum ToMain {
     },
     /// The hand-over has failed: execute commands again.
     Unseal,
-    /// Leadership is lost: close the gate and fail the held clients. Unless the server is sealed, put `RAFT.MARK
+    /// Leadership is lost: close the gate, and suspend or fail held clients. Unless the server is sealed, put `RAFT.MARK
     /// <epoch> FINAL_SEQUENCE` into the stream.
     Demote {
         epoch: Epoch,
@@ -449,9 +449,10 @@ pub struct Bridge {
     wake_raft: Wake,
     wake_main: Wake,
     backup_alarm: OnceLock<SyncSender<()>>,
-    /// See [`Bridge::released`] and [`Bridge::confirmed`]. Both belong to `released_epoch`.
+    /// See [`Bridge::released`], [`Bridge::confirmed`] and [`Bridge::awaited`]. All belong to `released_epoch`.
     released: AtomicU64,
     confirmed: AtomicU64,
+    awaited: AtomicU64,
     released_epoch: AtomicU64,
     /// See [`Bridge::take_has_released`].
     has_released: AtomicBool,
@@ -502,6 +503,7 @@ impl Bridge {
             backup_alarm: OnceLock::new(),
             released: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
             released_epoch: AtomicU64::new(0),
             has_released: AtomicBool::new(false),
             touched: Touched::default(),
@@ -574,6 +576,11 @@ impl Bridge {
     /// The last read barrier of `epoch` after which the leadership is confirmed.
     pub fn confirmed(&self, epoch: Epoch) -> u64 {
         self.of_epoch(epoch, &self.confirmed)
+    }
+
+    /// The last mark of `epoch` that may still be released although that leadership has ended, or 0.
+    pub fn awaited(&self, epoch: Epoch) -> u64 {
+        self.of_epoch(epoch, &self.awaited)
     }
 
     fn of_epoch(&self, epoch: Epoch, sequence: &AtomicU64) -> u64 {
@@ -771,6 +778,11 @@ impl Bridge {
 
     pub fn confirm(&self, sequence: u64) {
         self.confirmed.store(sequence, Ordering::SeqCst);
+        self.has_released.store(true, Ordering::Relaxed);
+    }
+
+    pub fn set_awaited(&self, sequence: u64) {
+        self.awaited.store(sequence, Ordering::SeqCst);
         self.has_released.store(true, Ordering::Relaxed);
     }
 

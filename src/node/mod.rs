@@ -35,7 +35,8 @@
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A mark is released only after all earlier marks, after its effects are committed, and after a majority has
-//!   confirmed leadership since the batch was executed. A read barrier needs only that confirmation.
+//!   confirmed leadership since the batch was executed. A read barrier needs only that confirmation. After
+//!   the leadership, the commit of an entry of its term that was made after the batch stands for both.
 //! * N4 A dataset that may hold effects which the log lacks is rolled back before it is used again; see
 //!   `replication/rollback/mod.rs`.
 //! * N5 Leadership is handed over only when the successor's log holds everything executed here; see

@@ -326,6 +326,7 @@ impl Node {
         self.rotation.take_requests().for_each(|ticket| world.bridge().answer(ticket, refusal.clone()));
         self.snapshots.answer_before_role_change(world);
         self.give_up_backups(world);
+        self.server.give_up_deposed(world);
         world.set_peers(&[]);
     }
 

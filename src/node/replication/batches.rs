@@ -45,6 +45,10 @@ impl Batches {
         self.0.drain(..ready).next_back().map(|(sequence, _)| sequence)
     }
 
+    pub fn into_needs(self) -> impl Iterator<Item = (u64, Need)> {
+        self.0.into_iter()
+    }
+
     /// What these marks and the `barriers` hold together.
     pub fn held_with(&self, barriers: &Batches) -> Held {
         let mut sequences = self.0.iter().chain(&barriers.0).map(|(sequence, _)| *sequence);

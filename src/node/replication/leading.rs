@@ -2,6 +2,7 @@
 
 use super::batches::{Batches, Held, Need};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece};
+use super::deposed::Deposed;
 use super::role::{DatasetPosition, Following, Leading, ServerRole};
 use super::rollback::answering::{self, Effect};
 use super::LocalServer;
@@ -31,6 +32,13 @@ impl LocalServer {
     pub fn on_reload(&mut self, epoch: Epoch) {
         if let Some(leading) = self.role.leading().filter(|leading| leading.epoch == epoch) {
             leading.reload_due = true;
+        }
+    }
+
+    /// No further batch of a leadership that has ended will be released.
+    pub fn give_up_deposed<W: World>(&mut self, world: &W) {
+        if self.deposed.take().is_some() {
+            world.bridge().set_awaited(0);
         }
     }
 
@@ -76,6 +84,7 @@ impl Node {
         if self.makes_way(world) {
             return;
         }
+        self.server.give_up_deposed(world);
         self.server.epochs += 1;
         world.bridge().start_epoch(self.server.epochs);
         world.bridge().receipts.begin_leading(self.raft.term());
@@ -95,6 +104,7 @@ impl Node {
         world.capture_start(&replid, offset + 1);
         let leading = Leading {
             epoch,
+            term: self.raft.term(),
             replid,
             capture: Capture::new(offset),
             batches: Batches::default(),
@@ -377,6 +387,15 @@ impl Node {
         while let Some(payload) = self.server.messages.take(commit, |index| self.raft.term_at(index)) {
             world.bridge().relay.get().expect("it has asked for them")(payload);
         }
+        if let Some(deposed) = &mut self.server.deposed {
+            if let Some(sequence) = deposed.release(commit, |index| self.raft.term_at(index), world.now_us())
+            {
+                world.bridge().release(sequence);
+            }
+            if deposed.awaited() == 0 {
+                self.server.give_up_deposed(world);
+            }
+        }
         let Some(leading) = self.server.role.leading() else { return };
         if let Some(sequence) = leading.batches.release(commit, confirmed) {
             world.bridge().release(sequence);
@@ -393,7 +412,7 @@ impl Node {
         self.roll_back(world);
     }
 
-    /// Fails the held clients and drops the dataset. This node may remain the Raft leader, and reopens the gate when its
+    /// Ends the leadership of the server and drops the dataset. This node may remain the Raft leader, and reopens the gate when its
     /// dataset equals the log again.
     fn roll_back<W: World>(&mut self, world: &mut W) {
         self.leadership_lost(world);
@@ -423,9 +442,15 @@ impl Node {
         world.bridge().set_lease(0);
         self.snapshots.leadership_lost();
         self.repair.datasets.abandon_comparison(world, self.id);
-        self.server.confirmed_read = self.server.last_read; // clients that wait for a confirmation are failed
+        // No round will confirm the other reads.
+        let confirmed_read = std::mem::replace(&mut self.server.confirmed_read, self.server.last_read);
         match std::mem::replace(&mut self.server.role, ServerRole::fresh()) {
             ServerRole::Leading(mut leading) => {
+                let until_us = world.now_us() + 1000 * self.settings.leader_wait_ms;
+                let batches = std::mem::take(&mut leading.batches);
+                let deposed = Deposed::new(leading.term, batches, confirmed_read, until_us);
+                world.bridge().set_awaited(deposed.awaited());
+                self.server.deposed = Some(deposed);
                 leading.demote_due = self.leadership.handed_over(world, leading.sealed.is_some());
                 if !leading.demote_due {
                     world.bridge().tell_main(ToMain::Demote { epoch: leading.epoch });

@@ -3,6 +3,7 @@
 mod batches;
 pub mod capture;
 pub mod causes;
+mod deposed;
 pub mod feed;
 mod follower_reads;
 mod following;
@@ -22,6 +23,7 @@ use super::{Fatal, Node, World};
 use crate::consensus::{Index, NodeId};
 use crate::model::bridge::ToMain;
 pub(crate) use batches::Held;
+use deposed::Deposed;
 use follower_reads::FollowerReads;
 use outage::Outage;
 use role::{Idle, ServerRole};
@@ -31,6 +33,7 @@ use witness::LastDataset;
 /// The state of the server that this node runs in.
 pub(super) struct LocalServer {
     role: ServerRole,
+    deposed: Option<Deposed>,
     /// Why the server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
     /// The first word of every fed command.
@@ -56,6 +59,7 @@ impl LocalServer {
     pub fn new(feed_token: Vec<u8>, nonce: u64, is_witness: bool) -> LocalServer {
         LocalServer {
             role: if is_witness { ServerRole::Idle(Idle::Unconnected) } else { ServerRole::fresh() },
+            deposed: None,
             trouble: String::new(),
             feed_token,
             epochs: 0,
@@ -86,7 +90,12 @@ impl LocalServer {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        self.role.deadline_us().min(self.follower_reads.deadline_us()).min(self.rollback.deadline_us())
+        let deposed_us = self.deposed.as_ref().map_or(u64::MAX, Deposed::deadline_us);
+        self.role
+            .deadline_us()
+            .min(self.follower_reads.deadline_us())
+            .min(self.rollback.deadline_us())
+            .min(deposed_us)
     }
 
     pub fn on_rollback_frame(&mut self, from: NodeId, frame: RollbackFrame) {

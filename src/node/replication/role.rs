@@ -14,7 +14,7 @@ use super::batches::Batches;
 use super::capture::Capture;
 use super::feed::Feed;
 use super::load_snapshot::{Attempts, Loading};
-use crate::consensus::Index;
+use crate::consensus::{Index, Term};
 use crate::model::bridge::Epoch;
 use crate::model::timestamp::Timestamp;
 
@@ -58,6 +58,8 @@ pub struct Following {
 /// Redis is a master, and its effects are read by this node.
 pub struct Leading {
     pub epoch: Epoch,
+    /// The term of the entries that it proposes.
+    pub term: Term,
     pub replid: String,
     pub capture: Capture,
     /// The batches that have a mark in the stream.

@@ -1,6 +1,6 @@
 //! Tests of when a leader releases its batches.
 
-use super::{stream, Driven, OFFSET, REPLID};
+use super::{effects, stream, Driven, OFFSET, REPLID};
 use crate::consensus::Body;
 use crate::model::bridge::ToMain;
 use crate::model::touched::name_of;
@@ -254,4 +254,49 @@ fn a_barrier_that_woke_nobody_is_part_of_the_round_that_the_next_answer_begins()
     assert_eq!(leader.confirmed(), 1);
     leader.acknowledge_only(2, leader.node.raft.last().index);
     assert_eq!(leader.confirmed(), 3, "one more round confirms both");
+}
+
+/// Entries 3 and 4 hold batches 1 and 3. Batches 2 and 4 have no effects, and no round has confirmed them.
+fn leader_with_batches() -> Driven {
+    let mut leader = Driven::leader_of_three();
+    leader.execute(&["SET a 1", "RAFT.MARK 1 1"]);
+    leader.execute(&["RAFT.MARK 1 2"]);
+    leader.execute(&["SET b 1", "RAFT.MARK 1 3"]);
+    leader.execute(&["RAFT.MARK 1 4"]);
+    leader.persist();
+    leader
+}
+
+fn released_and_awaited(node: &Driven) -> (u64, u64) {
+    (node.released(), node.world.bridge.awaited(1))
+}
+
+#[test]
+fn a_deposed_leader_releases_what_the_next_one_commits() {
+    let mut node = leader_with_batches();
+    node.append(2, 3, (4, 2), &[], 2);
+    assert_eq!(released_and_awaited(&node), (0, 3), "the next leader has the entries, but may lose them");
+    node.append(2, 3, (4, 2), &[], 3);
+    assert_eq!(released_and_awaited(&node), (1, 3), "batch 2 was executed after entry 3 was made");
+    node.append(2, 3, (4, 2), &[effects(5, 3, "SET c 1")], 5);
+    assert_eq!(released_and_awaited(&node), (3, 0));
+}
+
+#[test]
+fn a_deposed_leader_releases_no_batch_whose_entry_was_replaced() {
+    let mut node = leader_with_batches();
+    node.append(2, 3, (3, 2), &[effects(4, 3, "SET b 2")], 4);
+    assert_eq!(released_and_awaited(&node), (1, 0));
+}
+
+#[test]
+fn a_deposed_leader_gives_up_when_nothing_is_committed_in_time() {
+    let mut node = leader_with_batches();
+    node.append(2, 3, (4, 2), &[], 2);
+    node.world.now_us += 1000 * node.node.settings.leader_wait_ms - 1;
+    node.turn();
+    assert_eq!((released_and_awaited(&node), node.node.deadline_us()), ((0, 3), node.world.now_us + 1));
+    node.world.now_us += 1;
+    node.turn();
+    assert_eq!(released_and_awaited(&node), (0, 0));
 }

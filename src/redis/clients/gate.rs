@@ -88,8 +88,7 @@ impl Gate {
         with_gate(|gate| {
             gate.command_ended(stream_offset);
             gate.hold(known, self.trusted(shows), keys, || client.has_replies())
-        });
-        true
+        })
     }
 
     /// As [`Gate::hold`], for the caller of a wrapped command. Another module's call has no connection to hold.
@@ -160,14 +159,14 @@ impl Gate {
         output::follow_gate();
     }
 
-    /// Closes the gate and disconnects the clients whose replies are not released. The `delayed` clients are blocked with a
-    /// reply that the server has yet to write.
+    /// Closes the gate and disconnects the clients whose replies cannot be released. The `delayed` clients are blocked
+    /// with a reply that the server has yet to write.
     pub fn fail(&self, ctx: &Ctx, delayed: &[u64]) {
         with_gate(|gate| gate.update(clock::now_us()));
         output::outlet().send_all();
         marks::flush_effects();
         let ask = |id| (output::has_replies(id) || delayed.contains(&id), api::is_blocked(id));
-        let Failed { clients, mark } = self.change(|gate| gate.fail(stream_offset(), ask));
+        let Failed { clients, mark } = self.change(|gate| gate.fail(clock::now_us(), stream_offset(), ask));
         output::outlet().send_all();
         clients.into_iter().for_each(output::cut_off);
         if let Some(mark) = mark {

@@ -1,8 +1,9 @@
 //! One connection at the gate: what its output may show, and the bytes that are kept back.
 
 use super::bounds::Kept;
-use super::progress::{Need, Sequence, Wait};
+use super::progress::{Need, Progress, Sequence, Wait};
 use super::subscribers::Subscriber;
+use crate::model::bridge::Bridge;
 use bytes::BytesMut;
 use std::collections::VecDeque;
 use std::mem::take;
@@ -31,6 +32,17 @@ pub enum Hears {
     Messages,
     /// Invalidations, or the lines of `MONITOR`.
     Anything,
+}
+
+/// What the end of a leadership has left open about a connection (B4).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Doubt {
+    #[default]
+    None,
+    /// Its kept bytes may still be released.
+    Suspended,
+    /// It gets the bytes that were released, and no others.
+    Lost,
 }
 
 #[derive(Default)]
@@ -72,6 +84,8 @@ pub struct Connection {
     is_stalled: bool,
     /// The same, until so many pins are removed.
     pub pins: u32,
+    /// The same, while there is one.
+    pub doubt: Doubt,
     /// The same for good (B4).
     pub is_cut: bool,
     /// The server has given up polling the socket, or has output that it was not allowed to write.
@@ -130,7 +144,7 @@ impl Connection {
 
     /// Whether the server may neither read from the socket nor write to it.
     pub fn is_shut(&self) -> bool {
-        self.is_stalled || self.pins > 0 || self.is_cut
+        self.is_stalled || self.pins > 0 || self.doubt != Doubt::None || self.is_cut
     }
 
     pub fn is_detained(&self) -> bool {
@@ -174,11 +188,26 @@ impl Connection {
         kept
     }
 
-    pub fn release_next(&mut self, kept: &mut Kept) {
-        let (_, length) = self.parts.pop_front().expect("there is a next need");
-        self.released += length;
-        kept.held -= length;
-        self.is_stalled &= !self.parts.is_empty();
+    /// Releases the bytes whose needs are met, in order. Returns what the next ones wait for, if there are any.
+    pub fn release_met(&mut self, progress: &Progress, bridge: &Bridge, kept: &mut Kept) -> Option<Wait> {
+        loop {
+            if let Some(wait) = progress.wait(self.next_need()?, bridge) {
+                return Some(wait);
+            }
+            let (_, length) = self.parts.pop_front().expect("there is a next need");
+            self.released += length;
+            kept.held -= length;
+            self.is_stalled &= !self.parts.is_empty();
+        }
+    }
+
+    /// Drops the bytes that are not released, and lets no later ones pass.
+    pub fn lose(&mut self, kept: &mut Kept) {
+        let dropped = self.bytes.len() - self.released;
+        (kept.all, kept.held) = (kept.all - dropped, kept.held - dropped);
+        self.bytes.truncate(self.released);
+        self.parts.clear();
+        (self.doubt, self.waits) = (Doubt::Lost, None);
     }
 
     /// Hands out the next released bytes, unless a parcel is under way.

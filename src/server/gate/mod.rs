@@ -23,7 +23,8 @@
 //! * B2: The only exceptions are the proofs of `server/proofs.rs`: a reply that shows nothing or only some keys, and a
 //!   message whose bytes are those of a client's plain `PUBLISH`.
 //! * B3: A batch has written if the replication stream has moved, whoever moved it.
-//! * B4: When leadership is lost, bytes that are not released are never sent, and their connections are closed.
+//! * B4: When leadership is lost, kept bytes leave only if what they wait for is committed all the same, with the term of
+//!   that leadership. Until then their connection is shut. Other bytes are never sent, and their connections are closed.
 //! * B5: Kept bytes are within [`Limits`]. At a limit the server can neither write to the client nor read from it.
 //! * B6: The bytes of one connection keep their order.
 //! * B7: No client waits for ever. A connection that was refused is listed in [`Gate::take_changed`] when that is over.
@@ -31,6 +32,7 @@
 
 mod bounds;
 mod connection;
+mod deposed;
 mod messages;
 mod orphans;
 mod outlet;
@@ -43,6 +45,7 @@ mod tests;
 
 pub use bounds::Limits;
 pub use connection::{Hears, Shows};
+pub use deposed::Failed;
 pub use messages::{Message, Origin};
 pub use orphans::MAX_ORPHANS;
 pub use outlet::{Outlet, Sockets};
@@ -56,10 +59,10 @@ pub mod fuzz {
 }
 
 use super::dispatch::Admits;
-use crate::model::bridge::{Bridge, Epoch, FINAL_SEQUENCE};
+use crate::model::bridge::{Bridge, Epoch};
 use crate::model::status::GateStats;
 use bounds::Kept;
-use connection::Connection;
+use connection::{Connection, Doubt};
 use messages::Messages;
 use progress::{Need, Progress, Sequence, Wait};
 use rustc_hash::FxHashMap;
@@ -125,17 +128,6 @@ impl Mark {
     }
 }
 
-/// The caller's duties after [`Gate::fail`], in this order.
-#[derive(Debug, Default, PartialEq, Eq)]
-#[must_use]
-pub struct Failed {
-    /// Clients to disconnect. Their commands may or may not be committed later.
-    pub clients: Vec<u64>,
-    /// The last mark of this leadership. `None` if the gate was sealed: the raft thread then knows where the stream
-    /// ends, and nothing may be replicated because clients are paused.
-    pub mark: Option<Mark>,
-}
-
 /// What the server does, as far as the gate is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -178,6 +170,8 @@ pub struct Gate {
     limits: Limits,
     /// The current leadership, or 0 while the gate is closed.
     epoch: Epoch,
+    /// The leadership that has ended, while connections are suspended. `progress` is still that of this one.
+    deposed: Option<Epoch>,
     /// Executed commands are still answered, but no new ones are executed.
     sealed: bool,
     refuses_writes: bool,
@@ -199,7 +193,7 @@ pub struct Gate {
     waiting: Waiting,
     /// The connections whose handlers the server must remove or restore.
     changed: Vec<Socket>,
-    /// The clients to which a send has failed. The server cannot see that, as it no longer reads from them.
+    /// The clients to which a send has failed, and those whose suspense has ended badly. The server can see neither.
     broken: Vec<u64>,
     kept: Kept,
     failed_clients: u64,
@@ -214,6 +208,7 @@ impl Gate {
             bridge,
             limits,
             epoch: 0,
+            deposed: None,
             sealed: false,
             refuses_writes: false,
             phase: Phase::Executing,
@@ -257,6 +252,7 @@ impl Gate {
     /// Opens the gate with the stream at `offset`.
     pub fn open(&mut self, epoch: Epoch, offset: u64) {
         assert!(!self.leads(), "the gate opens once");
+        self.end_suspense();
         self.progress.reset();
         (self.epoch, self.offset) = (epoch, offset);
         self.list_unproven();
@@ -363,6 +359,7 @@ impl Gate {
             self.progress.update(&self.bridge, self.epoch, now_us);
             self.collect_due();
         }
+        self.update_deposed(now_us);
     }
 
     /// At most so many connections have a parcel to send.
@@ -381,51 +378,6 @@ impl Gate {
             }
         }
         due.extend(keys.drain(..));
-    }
-
-    /// Closes the gate with the stream at `offset`, and cuts the connections that B4 concerns. `server` is asked about a
-    /// client whose replies could not leave now: it returns whether that has unwritten output, and whether it is blocked.
-    pub fn fail(&mut self, offset: u64, server: impl Fn(u64) -> (bool, bool)) -> Failed {
-        if !self.leads() {
-            return Failed::default();
-        }
-        let executed = self.progress.close(offset.saturating_sub(self.offset), 0);
-        let (mut clients, mut opened) = (Vec::new(), Vec::new());
-        for (socket, connection) in &mut self.connections {
-            while connection.next_need().is_some_and(|need| self.progress.wait(need, &self.bridge).is_none())
-            {
-                connection.release_next(&mut self.kept);
-            }
-            // The output that the server still has for a subscriber was not inspected.
-            connection.unproven = if connection.hears == Hears::Messages { executed } else { 0 };
-            let need = connection.need(executed, self.progress.committed());
-            let is_in_doubt = || {
-                let (has_replies, is_blocked) = server(connection.client);
-                has_replies || connection.shows_data() && !connection.is_answered && !is_blocked
-            };
-            if connection.next_need().is_some()
-                || self.progress.wait(&need, &self.bridge).is_some() && is_in_doubt()
-            {
-                connection.cut(&mut self.kept);
-                clients.extend(Some(connection.client).filter(|client| *client != 0));
-                continue;
-            }
-            if connection.waits.is_some() {
-                self.waiting.due.push_back(*socket);
-            }
-            if !connection.is_shut() {
-                opened.push(*socket);
-            }
-        }
-        for socket in opened {
-            self.note_change(socket);
-        }
-        self.waiting = Waiting { due: std::mem::take(&mut self.waiting.due), ..Waiting::default() };
-        self.progress.reset();
-        self.failed_clients += clients.len() as u64;
-        self.refuses_writes = false;
-        let mark = Mark { epoch: std::mem::take(&mut self.epoch), sequence: FINAL_SEQUENCE, forked: None };
-        Failed { clients, mark: (!std::mem::take(&mut self.sealed)).then_some(mark) }
     }
 
     /// When the oldest batch that waits for the raft thread was closed.
@@ -464,13 +416,25 @@ fn connection_of(connections: &mut FxHashMap<Socket, Connection>, client: Client
 // Commands.
 impl Gate {
     /// Records a command before it runs. `keys` are the hashes of those that it shows. `has_replies` tells whether the
-    /// server has output for the client that it has not written.
-    pub fn hold(&mut self, client: Client, shows: Shows, keys: &[u64], has_replies: impl FnOnce() -> bool) {
+    /// server has output for the client that it has not written. Returns `false` if the command must not run (B4).
+    pub fn hold(
+        &mut self,
+        client: Client,
+        shows: Shows,
+        keys: &[u64],
+        has_replies: impl FnOnce() -> bool,
+    ) -> bool {
         let (batch, leads) = (self.progress.open(), self.leads());
         let connection = connection_of(&mut self.connections, client);
+        if connection.doubt != Doubt::None {
+            if connection.doubt == Doubt::Suspended {
+                self.settle(client.socket, true);
+            }
+            return false;
+        }
         connection.add_command(shows, keys, if leads { batch } else { 0 }, has_replies);
         if shows == Shows::Nothing || !leads {
-            return;
+            return true;
         }
         if shows == Shows::Anything
             && self.progress.uncommitted_bytes() > self.limits.uncommitted
@@ -483,6 +447,7 @@ impl Gate {
         self.batch_shows = self.batch_shows.max(shows);
         self.batch_reads_keys |= shows == Shows::Keys;
         self.reopen();
+        true
     }
 
     /// Whether a reply of this client waits, or one that is not written yet may have to.
@@ -651,14 +616,9 @@ impl Gate {
             };
             let was_shut = connection.is_shut();
             connection.waits = None;
-            while let Some(need) = connection.next_need() {
-                match self.progress.wait(need, &self.bridge) {
-                    None => connection.release_next(&mut self.kept),
-                    wait => {
-                        self.waiting.add(socket, connection, wait);
-                        break;
-                    }
-                }
+            match connection.release_met(&self.progress, &self.bridge, &mut self.kept) {
+                None if connection.doubt == Doubt::Suspended => connection.doubt = Doubt::None,
+                wait => self.waiting.add(socket, connection, wait),
             }
             let bytes = connection.pack();
             if was_shut != connection.is_shut() {
@@ -685,7 +645,7 @@ impl Gate {
         }
     }
 
-    /// Returns the clients whose connections were cut because a send has failed. The caller disconnects them.
+    /// Returns the clients to which a send has failed, or whose suspended replies are lost. The caller disconnects them.
     pub fn take_broken(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.broken)
     }

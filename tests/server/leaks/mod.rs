@@ -4,6 +4,7 @@
 
 mod bounds;
 mod cases;
+mod deposed;
 mod messages;
 mod reads;
 mod scripts;

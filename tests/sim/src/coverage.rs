@@ -38,6 +38,8 @@ pub const EXPECTED: &[&str] = &[
     "command came during a script inside the module",
     "command of a script filtered",
     "command postponed",
+    "deposed leader released a batch",
+    "suspended client cut off",
     "reply passed a held batch",
     "server wrote to clients in the middle of a command",
     "block cannot be read",

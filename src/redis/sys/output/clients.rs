@@ -70,7 +70,7 @@ pub fn cut_off(id: u64) {
 }
 
 /// Takes the sockets that the gate has shut out of the event loop, puts those back that it has opened, and frees the
-/// clients of broken ones.
+/// clients of those that it has given up.
 pub fn follow_gate() {
     let (changed, broken) = with_gate(|gate| (gate.take_changed(), gate.take_broken()));
     broken.into_iter().filter_map(Client::find).for_each(Client::free_later);

@@ -1,10 +1,11 @@
 //! Tests of the gate, with the test in the place of the server and of the raft thread.
 
+mod deposed;
 mod outlet;
 mod subscribers;
 
 use super::*;
-use crate::model::bridge::{ToNode, ToRaft};
+use crate::model::bridge::{ToNode, ToRaft, FINAL_SEQUENCE};
 use crate::model::touched::{name_of, Words};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{channel, Receiver, Sender};
@@ -248,7 +249,7 @@ fn a_lost_leadership_cuts_every_client_whose_reply_could_not_leave() {
     bench.end_turn();
     bench.write(kept, "lost");
     let server = |id| (id == client(unwritten).id, id == client(blocked).id);
-    let Failed { mut clients, mark } = bench.gate.fail(bench.offset, server);
+    let Failed { mut clients, mark } = bench.gate.fail(0, bench.offset, server);
     clients.sort();
     assert_eq!(clients, [kept, unwritten, silent].map(|socket| client(socket).id));
     assert_eq!(mark, Some(Mark { epoch: EPOCH, sequence: FINAL_SEQUENCE, forked: None }));
@@ -322,7 +323,7 @@ fn a_client_at_its_bound_is_read_again_if_the_leadership_ends_after_its_commit()
     assert_eq!(bench.gate.take_changed(), [(client(1).id, true)]);
     bench.bridge.release(mark);
     bench.gate.update(0);
-    assert_eq!(bench.gate.fail(bench.offset, |_| (true, false)).clients, []);
+    assert_eq!(bench.gate.fail(0, bench.offset, |_| (true, false)).clients, []);
     bench.send();
     assert_eq!(bench.gate.take_changed(), [(client(1).id, false)]);
 }
@@ -442,7 +443,7 @@ fn a_gate_is_sealed_only_over_an_empty_batch_and_then_ends_without_a_mark() {
     assert!(!bench.gate.try_seal(bench.offset), "an effect has no mark");
     bench.end_turn();
     assert!(bench.gate.try_seal(bench.offset) && !bench.gate.is_open() && bench.gate.epoch() == 0);
-    assert_eq!(bench.gate.fail(bench.offset, |_| (false, true)), Failed::default());
+    assert_eq!(bench.gate.fail(0, bench.offset, |_| (false, true)), Failed::default());
 }
 
 #[test]

@@ -142,7 +142,7 @@ fn a_subscription_in_the_middle_of_a_reply_has_no_proof() {
 fn a_subscriber_with_unwritten_output_is_cut_with_the_leadership() {
     for has_replies in [false, true] {
         let mut bench = Bench::stalled();
-        let failed = bench.gate.fail(bench.offset, |_| (has_replies, true));
+        let failed = bench.gate.fail(0, bench.offset, |_| (has_replies, true));
         assert_eq!(failed.clients.contains(&client(SUBSCRIBER).id), has_replies);
     }
 }

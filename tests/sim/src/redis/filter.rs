@@ -26,7 +26,8 @@ impl Server {
 
     pub(super) fn hold(&mut self, id: u64, shows: Shows, keys: &[u64]) {
         self.gate.command_ended(|| self.stream.offset);
-        self.gate.hold(client(id), shows, keys, || self.connections[&id].output.has_replies());
+        let may_run = self.gate.hold(client(id), shows, keys, || self.connections[&id].output.has_replies());
+        assert!(may_run, "B4: a suspended client is read");
     }
 
     /// `id` is 0 for a script.

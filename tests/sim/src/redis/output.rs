@@ -153,7 +153,7 @@ impl Server {
 
     /// The main thread sends all that is due.
     pub(super) fn send_released(&mut self, turn: &mut Turn) {
-        self.gate.update(turn.now_us);
+        self.update_gate(turn.now_us);
         while let Some(parcel) = self.send_parcel(turn.now_us, turn.random, &mut turn.outcome.deliveries) {
             self.gate.sent(parcel);
         }
@@ -163,7 +163,7 @@ impl Server {
     pub fn send_on_raft_thread(&mut self, now_us: u64, random: &mut Random) -> Vec<Delivery> {
         let mut deliveries = Vec::new();
         self.end_parcel();
-        self.gate.update(now_us);
+        self.update_gate(now_us);
         self.raft_thread_sends = false;
         while let Some(parcel) = self.send_parcel(now_us, random, &mut deliveries) {
             if random.chance(100) {
@@ -223,6 +223,15 @@ impl Server {
         Some(parcel)
     }
 
+    fn update_gate(&mut self, now_us: u64) {
+        let is_deposed = !self.gate.leads() && self.gate.held_since_us().is_some();
+        let before = is_deposed.then(|| self.gate.stats().released_batches);
+        self.gate.update(now_us);
+        if before.is_some_and(|before| self.gate.stats().released_batches > before) {
+            coverage::mark("deposed leader released a batch");
+        }
+    }
+
     /// Sends to the sockets that were full, and have room again.
     pub(super) fn note_room(&mut self, turn: &mut Turn) {
         let with_room: Vec<Socket> =
@@ -242,8 +251,12 @@ impl Server {
         client.or(self.subscriber.as_ref().is_some_and(Subscriber::is_waiting).then_some(SUBSCRIBER))
     }
 
-    /// Takes sockets out of the event loop and puts them back, as the gate asks.
-    pub(super) fn change_handlers(&mut self) {
+    /// Takes sockets out of the event loop and puts them back, as the gate asks. Closes those that it has given up.
+    pub(super) fn change_handlers(&mut self, turn: &mut Turn) {
+        for id in self.gate.take_broken() {
+            coverage::mark("suspended client cut off");
+            self.cut_off(id, turn);
+        }
         for (id, is_shut) in self.gate.take_changed() {
             if let Some(subscriber) = self.subscriber.as_mut().filter(|_| id == SUBSCRIBER) {
                 subscriber.is_refused = is_shut;

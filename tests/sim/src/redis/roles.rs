@@ -201,7 +201,7 @@ impl roles::Host for Host<'_, '_> {
             let other = (id == SUBSCRIBER && has_messages, false);
             connections.get(&id).map_or(other, |one| (one.output.has_replies(), !one.is_read()))
         };
-        let Failed { clients, mark } = gate.fail(stream.offset, ask);
+        let Failed { clients, mark } = gate.fail(self.turn.now_us, stream.offset, ask);
         if !clients.is_empty() {
             coverage::mark("held clients were cut off");
         }

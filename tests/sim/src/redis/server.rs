@@ -477,7 +477,7 @@ impl Server {
             self.gate.marked(self.stream.offset);
         }
         self.send_released(turn);
-        self.change_handlers();
+        self.change_handlers(turn);
     }
 
     pub(super) fn mark(&mut self, mark: Mark) {
