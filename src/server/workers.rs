@@ -8,7 +8,7 @@
 //! is no wind-down.
 
 use crate::model::touched::name_of;
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::cell::{Cell, RefCell};
 
 /// Other commands pass for this long after the last job has left.
@@ -81,8 +81,8 @@ struct WindDown {
 
 #[derive(Default)]
 pub struct Workers {
-    /// The clients that have sent a command which takes a job.
-    clients: RefCell<FxHashSet<u64>>,
+    /// The clients that have sent a command which takes a job, each with whether its last wait has a timeout.
+    clients: RefCell<FxHashMap<u64, bool>>,
     /// The scripts and functions that have popped, by a hash of the word that names them.
     scripts: RefCell<FxHashSet<u64>>,
     /// The client of the last script, and that hash.
@@ -95,7 +95,16 @@ pub struct Workers {
 impl Workers {
     /// Records a command that takes a job.
     pub fn add(&self, client: u64) {
-        self.clients.borrow_mut().insert(client);
+        self.clients.borrow_mut().entry(client).or_default();
+    }
+
+    /// Records a command for which the server may block the client.
+    pub fn may_block(&self, client: u64, has_timeout: impl FnOnce() -> bool) {
+        self.clients.borrow_mut().entry(client).and_modify(|known| *known = has_timeout());
+    }
+
+    pub fn has_timeout(&self, client: u64) -> bool {
+        self.clients.borrow().get(&client) == Some(&true)
     }
 
     /// Records a script that is about to run. `name` is its text, its hash or its name. Returns whether it has ever popped.
@@ -123,11 +132,11 @@ impl Workers {
     }
 
     pub fn all(&self) -> Vec<u64> {
-        self.clients.borrow().iter().copied().collect()
+        self.clients.borrow().keys().copied().collect()
     }
 
     pub fn has(&self, client: u64) -> bool {
-        self.clients.borrow().contains(&client)
+        self.clients.borrow().contains_key(&client)
     }
 
     pub fn is_exposed(&self, worker: Worker) -> bool {

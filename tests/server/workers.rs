@@ -126,10 +126,12 @@ fn workers_go_on_after_a_hand_over_that_fails() {
     let options = Options { size: 2, proxied: true, module_arguments, ..Options::default() };
     let mut cluster = Cluster::start_with(&options);
     let (ids, leader) = (cluster.ids(), cluster.leader());
-    let [mut waiting, mut polling, mut operator] = [(); 3].map(|()| cluster.connect(leader));
+    let [mut waiting, mut timed, mut polling, mut operator] = [(); 4].map(|()| cluster.connect(leader));
     assert!(operator.run("CONFIG SET raft.transfer-timeout 1000").is_ok());
+    let is_native = cluster::is_native(&mut operator);
     waiting.send(&["BRPOP", "jobs", "0"]).expect("sent");
-    cluster.wait_blocked(leader, 1);
+    timed.send(&["BRPOP", "other", "3"]).expect("sent");
+    cluster.wait_blocked(leader, 2);
     assert_eq!(polling.run("RPOP other"), Value::Nil);
     wait_for("the follower to catch up", PATIENCE, || cluster.has_converged());
     cluster.proxy().set(ids[leader], ids[1 - leader], Fault::Stall);
@@ -137,11 +139,14 @@ fn workers_go_on_after_a_hand_over_that_fails() {
     wait_for("the wind-down", PATIENCE, || {
         cluster.server_at(leader).log_text().contains("finish their jobs")
     });
-    polling.send(&["RPOP", "other"]).expect("sent");
+    polling.send(&["BRPOP", "other", "1"]).expect("sent");
     cluster.connect(leader).send(&["LPUSH", "jobs", "a"]).expect("sent");
     assert!(operator.receive().expect("a reply").is_error("ERR"));
     cluster.proxy().heal_all();
-    assert_eq!(polling.receive().expect("a reply"), Value::Nil);
+    for reply in [polling.receive(), timed.receive()].map(|reply| reply.expect("a reply")) {
+        // On Redis 7.0 a wait that times out behind the seal is sent here again.
+        assert!(reply == Value::Nil || !is_native && reply.is_error("MOVED "), "{reply}");
+    }
     let mut reply = waiting.receive().expect("a reply");
     if reply.is_error("MOVED ") {
         assert!(reply.text().ends_with(&format!(":{}", cluster.port(leader))), "{reply}");

@@ -167,6 +167,14 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     }
 }
 
+/// Runs `command` as if its time were over.
+pub fn try_once(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
+    match try_now(ctx, state, command, OnNothing::Block) {
+        Tried::Empty => ctx.reply_part(Part::NullArray),
+        Tried::Answered => Done,
+    }
+}
+
 enum Tried {
     Answered,
     Empty,
@@ -271,10 +279,7 @@ impl WaitsForKeys for Attempt {
         // An empty result is a null array for every command.
         match blocking::ended(state.gate.admits(), |fact| self.is(fact)) {
             Ended::IsEmpty => ctx.reply_part(Part::NullArray),
-            Ended::Retries => match try_now(ctx, state, &texts, OnNothing::Block) {
-                Tried::Empty => ctx.reply_part(Part::NullArray),
-                Tried::Answered => Done,
-            },
+            Ended::Retries => try_once(ctx, state, &texts),
             Ended::SendsHere => redirect::send_here(ctx, state, &texts),
             Ended::StartsOver => data::again(state)(ctx, &[&[&*OwnedStr::new("RAFT")], &texts[..]].concat()),
         }

@@ -8,7 +8,7 @@
 
 use crate::model::clock;
 use crate::model::errors::{moved, NO_LEADER};
-use crate::redis::clients::{data, send_away, Serving};
+use crate::redis::clients::{blocking, data, send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
@@ -16,6 +16,8 @@ use crate::redis::sys::internals::placeholder::Placeholder;
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use crate::server::commands::{Class, Known, Step};
+use crate::server::dispatch::blocking::timeout_ms;
+use crate::server::gate::Shows;
 use crate::server::workers::{is_pop, View, Worker, Workers};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -23,13 +25,18 @@ use std::time::Duration;
 /// The event loop turns at least this often during a wind-down.
 const LOOK_PAUSE: Duration = Duration::from_millis(5);
 
+struct Parked {
+    client: u64,
+    slot: u16,
+    speaks_resp3: bool,
+    placeholder: Placeholder,
+}
+
 #[derive(Default)]
 pub struct WindDown {
     pub workers: Workers,
-    /// Each with whether its command may wait for a key.
-    withheld: RefCell<Vec<(Blocked, bool)>>,
-    /// Each client with the slot of its command.
-    parked: RefCell<Vec<(u64, u16, Placeholder)>>,
+    withheld: RefCell<Vec<Blocked>>,
+    parked: RefCell<Vec<Parked>>,
     timer_runs: Cell<bool>,
 }
 
@@ -78,7 +85,7 @@ fn second_word<'w>(command: &[&'w Str]) -> &'w [u8] {
 pub fn withhold(ctx: &Ctx, state: &Serving, command: &[&Str], known: &Known) -> Option<Done> {
     let blocked =
         arrives(state, ctx.client_id(), known, || second_word(command)).then(|| Blocked::new(ctx))??;
-    state.wind_down.withheld.borrow_mut().push((blocked, matches!(known.class, Class::Blocking { .. })));
+    state.wind_down.withheld.borrow_mut().push(blocked);
     Some(Done)
 }
 
@@ -148,31 +155,51 @@ fn park(state: &Serving, client: &client_list::Client) {
         return;
     }
     if let Some((slot, _)) = state.clients.change(id, |client| client.blocked_on.take()) {
-        state.wind_down.parked.borrow_mut().push((id, slot, Placeholder::append(id)));
+        let (speaks_resp3, placeholder) = (client.speaks_resp3, Placeholder::append(id));
+        state.wind_down.parked.borrow_mut().push(Parked { client: id, slot, speaks_resp3, placeholder });
         symbols::unblock_without_reply(id);
     }
 }
 
-/// The hand-over has succeeded or failed. A command that waits for a key cannot begin to wait again, so its client must send
-/// it again: to the leader that `-MOVED` names, or that a Sentinel names after the connection is closed.
+/// The hand-over has succeeded or failed.
+///
+/// A command cannot begin to wait for a key again. If this node leads on, one with a timeout ends as if that were over. Any
+/// other is sent again by its client: to the leader that `-MOVED` names, or that a Sentinel names after a disconnection.
 pub fn end(state: &'static Serving) {
     let WindDown { workers, withheld, parked, .. } = &state.wind_down;
     workers.end();
-    for (blocked, may_wait) in withheld.take() {
-        blocked.wake(move |ctx, words| {
-            let client = ctx.client_id();
-            match may_wait && send_away::is_closed_at_step_down(state, client) && disconnect(client) {
-                true => Done,
-                false => data::again(state)(ctx, words),
-            }
-        });
-    }
+    withheld.take().into_iter().for_each(|blocked| blocked.wake(move |ctx, words| go_on(ctx, state, words)));
     let leader = state.bridge.status().leader_addr.clone();
-    for (client, slot, placeholder) in parked.take() {
+    for Parked { client, slot, speaks_resp3, placeholder } in parked.take() {
+        if state.gate.leads() && workers.has_timeout(client) {
+            placeholder.fill(if speaks_resp3 { b"_\r\n" } else { b"*-1\r\n" });
+            continue;
+        }
         if send_away::is_closed_at_step_down(state, client) {
             output::cut_off(client);
         }
         let error = leader.as_ref().map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address));
         placeholder.fill(format!("-{error}\r\n").as_bytes());
     }
+}
+
+/// Ends the wait of a withheld command. `words` begins with the wrapper.
+fn go_on(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
+    let (client, command) = (ctx.client_id(), &words[1..]);
+    if matches!(state.look_up(command).class, Class::Blocking { .. }) {
+        if state.can_write() && !state.slots.checker.is_on() && has_timeout(state, command) {
+            state.gate.hold_caller(ctx, Shows::Anything, &[]);
+            return blocking::try_once(ctx, state, command);
+        }
+        if send_away::is_closed_at_step_down(state, client) && disconnect(client) {
+            return Done;
+        }
+    }
+    data::again(state)(ctx, words)
+}
+
+/// Whether a blocking command ends by itself.
+pub fn has_timeout(state: &Serving, command: &[&Str]) -> bool {
+    let words: Vec<&[u8]> = command.iter().map(|word| word.bytes()).collect();
+    timeout_ms(&state.table.borrow(), &words).is_some_and(|time_ms| time_ms > 0)
 }

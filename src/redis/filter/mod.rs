@@ -246,7 +246,9 @@ fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verd
     match verdict {
         Verdict::Native(shows) => shown(shows, &|shows, keys| state.gate.hold(client, shows, keys)),
         Verdict::Blocks(shows) => {
-            let keys = state.context.keys(&command.words());
+            let words = command.words();
+            state.wind_down.workers.may_block(client.id(), || wind_down::has_timeout(state, &words));
+            let keys = state.context.keys(&words);
             let slots = (
                 keys.first().map_or(0, |key| key_slot(key.bytes())),
                 Span::of(keys.iter().map(|key| key.bytes())),
