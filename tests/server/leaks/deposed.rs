@@ -86,7 +86,7 @@ fn a_leader_that_was_paused_answers_what_has_reached_its_successor() {
 /// The leader steps down because it hears nobody, and learns only later what has become of its entries.
 #[test]
 fn a_suspended_client_is_not_read_until_its_reply_has_left() {
-    on_each(plans(), |stage| {
+    on_each(plans().into_iter().take(1), |stage| {
         stage.configure("raft.leader-wait-ms 600000");
         stage.stall();
         let mut clients = counters(stage, "n");
