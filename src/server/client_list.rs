@@ -6,7 +6,6 @@ pub struct Client {
     /// The name of the last command, in lower case.
     pub command: String,
     pub idle_s: u64,
-    pub speaks_resp3: bool,
     /// The bytes in its input buffer, and those of the arguments that were taken from there.
     pub input_bytes: usize,
     /// The first of these alone.
@@ -25,7 +24,6 @@ impl Client {
             flags: field("flags=").to_string(),
             command: field("cmd=").to_ascii_lowercase(),
             idle_s: field("idle=").parse().unwrap_or(0),
-            speaks_resp3: field("resp=") == "3",
             unread_bytes: field("qbuf=").parse().unwrap_or(0),
             input_bytes: ["qbuf=", "argv-mem="]
                 .iter()
