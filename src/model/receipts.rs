@@ -13,7 +13,7 @@
 //! These *remarks* follow all effects of their entry. They are `PING`s, which every server executes without harm, and which no
 //! client can put into the log.
 //!
-//! * T1 An entry has the effects of whole turns with their receipts, or else a remark that its turn is split. The entry that
+//! * P11 An entry has the effects of whole turns with their receipts, or else a remark that its turn is split. The entry that
 //!   ends a split turn says so.
 
 use crate::consensus::Term;
@@ -181,7 +181,7 @@ pub enum Logged {
     Receipt(Receipt),
     /// An entry of this term is committed, so the log of all earlier terms is final.
     Term(Term),
-    /// See T1.
+    /// See P11.
     Split {
         turn: u64,
         is_over: bool,

@@ -11,7 +11,7 @@
 //! are marked (`moves.rs`).
 //!
 //! While forwarded commands get receipts, an entry ends at each mark and nowhere else, unless it grows too long. The receipts
-//! go to its end (T1 of `model/receipts.rs`).
+//! go to its end (P11 of `model/receipts.rs`).
 //!
 //! A long command is copied and checksummed piece by piece as it arrives. Doing that at once for a gigabyte would
 //! delay this thread's heartbeats by a second.

@@ -1,6 +1,6 @@
 //! Follows the committed log for the receipts of the batches that this node has forwarded. See `model/receipts.rs`.
 //!
-//! * T2 While receipts are awaited, every committed entry is read in order, or a gap is reported.
+//! * P12 While receipts are awaited, every committed entry is read in order, or a gap is reported.
 
 use super::log_view::LogView;
 use crate::consensus::Index;

@@ -1,6 +1,6 @@
 //! Tells from the leader's log whether keys have changed that a client has watched at an earlier leader.
 //!
-//! * T3 The answer is no only if no effect between the first `WATCH` and the question may have touched one of the keys.
+//! * P13 The answer is no only if no effect between the first `WATCH` and the question may have touched one of the keys.
 
 use super::log_view::LogView;
 use super::receipts::{ENTRY_BYTES, TURN_BYTES};

@@ -1,7 +1,7 @@
 //! Clients that wait for a leader, or at a fence: a failover or a move is a short pause to them, not an error.
 
 use crate::model::errors::{LOADING, NO_LEADER};
-use crate::redis::clients::Serving;
+use crate::redis::clients::{forwarding, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{timers, Ctx, Done, Str};
@@ -80,6 +80,11 @@ pub fn at_fence(
 fn block(ctx: &Ctx, state: &'static Serving, again: Again, slot: Option<u16>) -> Option<()> {
     let timeout_ms = module_settings::current().leader_wait_ms;
     let blocked = (timeout_ms > 0).then(|| Blocked::new(ctx)).flatten()?;
+    state.forwarding.nodes.park(&mut forwarding::host(state), ctx.client_id(), &[]);
+    let again = Box::new(move |ctx: &Ctx, words: &[&Str]| {
+        state.forwarding.nodes.wake(ctx.client_id());
+        again(ctx, words)
+    });
     state.waiters.0.borrow_mut().insert(blocked, (again, slot));
     timers::after(ctx, Duration::from_millis(timeout_ms), move |_| {
         let waiter = state.waiters.0.borrow_mut().remove(&blocked);

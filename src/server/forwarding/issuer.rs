@@ -21,7 +21,7 @@ pub(super) struct Issuer {
     /// The commands that have come, and those up to the last one that may write.
     seen: usize,
     begun: usize,
-    /// That command waits for a key inside the module, which reports when it has been served.
+    /// That command waits inside the module, which reports when it runs.
     is_parked: bool,
     /// Present while a command may have effects that no receipt covers: the end of the stream before these.
     active_since: Option<u64>,
@@ -71,7 +71,7 @@ impl Issuer {
         self.is_parked = self.begun == self.seen && self.begun > 0;
     }
 
-    /// The command that was parked has its reply.
+    /// The command that was parked runs in this turn.
     pub fn wake(&mut self) {
         if std::mem::take(&mut self.is_parked) {
             self.active_since = Some(0);

@@ -182,7 +182,7 @@ impl Nodes {
         }
     }
 
-    /// The module has blocked the client on keys, without any effect. `ids` have taken the place of `$` in its `XREAD`.
+    /// The module has blocked the client, whose command has had no effect. `ids` have taken the place of `$` in its `XREAD`.
     pub fn park<H: Handles>(&self, host: &mut impl Host<H>, client: u64, ids: &[&[u8]]) {
         if let Some(Connection { issuer: Some(issuer), nonce, .. }) =
             self.connections.borrow_mut().get_mut(&client)
@@ -194,7 +194,7 @@ impl Nodes {
         }
     }
 
-    /// The module has answered a blocking command.
+    /// The module runs a command that may have been parked.
     pub fn wake(&self, client: u64) {
         if let Some(connection) = self.connections.borrow_mut().get_mut(&client) {
             connection.issuer.iter_mut().for_each(Issuer::wake);

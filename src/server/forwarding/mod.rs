@@ -16,8 +16,9 @@
 //! * P6: A client that tracks keys is told of each change that a reply does not show, and after that reply.
 //! * P7: A connection to the leader passes to another client only without a command, a transaction or a watched key.
 //! * P8: A script that a client of this node has loaded or run is in the cache of whichever server executes its commands.
-//! * P9 is in `issuer.rs`.
 //! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
+//!
+//! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, and P12 and P13 are in `node/timeline/`.
 
 mod attempts;
 mod burst;

@@ -4,6 +4,7 @@
 //! whether or not it has arrived.
 
 use crate::coverage;
+use crate::groups::visitors::Notice;
 use crate::network::Host;
 use crate::random::Random;
 use crate::redis::{nonce_of, Delivery, Reply, Request};
@@ -208,7 +209,12 @@ impl Simulation {
         if !is_tagged {
             return self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
         }
-        unanswered.into_iter().for_each(|(origin, number)| self.history.doubt(origin, number));
+        for (origin, number) in unanswered {
+            match self.plan.group {
+                Some(_) => self.visitors.notices.push((from.0, Notice::Doubted { origin, number })),
+                None => self.history.doubt(origin, number),
+            }
+        }
         self.report(from, client, batch, BatchOutcome::InDoubt { nonce: nonce_of(id).into() });
     }
 

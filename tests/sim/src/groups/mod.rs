@@ -155,6 +155,7 @@ impl Deployment {
             match notice {
                 Notice::Sent { link, delivery } => self.send_back(link, delivery),
                 Notice::Executed { origin, number } => self.history.executed(origin, number),
+                Notice::Doubted { origin, number } => self.history.doubt(origin, number),
                 Notice::Took { connection, step } => self.aim(group, connection, &step),
                 Notice::Shown(map) => self.show((group, host), map),
                 Notice::Ended => {

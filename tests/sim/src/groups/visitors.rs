@@ -16,6 +16,11 @@ pub enum Notice {
         origin: u64,
         number: u64,
     },
+    /// The request was lost with a connection between two nodes.
+    Doubted {
+        origin: u64,
+        number: u64,
+    },
     /// A `RAFT.STEP` has succeeded, and is not committed yet.
     Took {
         connection: u64,

@@ -122,12 +122,12 @@ impl Server {
                 coverage::mark("doubt ended by a gap");
                 assert!(
                     self.proxy.has_skipped_entries,
-                    "T2: client {id} lacks a receipt, and no entry was skipped"
+                    "P12: client {id} lacks a receipt, and no entry was skipped"
                 );
             }
             Disconnect::NoReply => {
                 coverage::mark("doubt ended without a reply");
-                turn.outcome.lacked_reply.push(id);
+                turn.outcome.lacked_reply.extend(self.connections.get(&id).map(|one| one.serves));
             }
             Disconnect::TimedOut => {
                 coverage::mark("doubt ended by its time");

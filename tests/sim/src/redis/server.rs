@@ -118,7 +118,7 @@ pub(super) struct Connection {
     pub reads_changes: Option<u64>,
     /// It waits for the answer to this question about a watched key.
     pub ticket: Option<Ticket>,
-    /// If it is that of a node: the connection of the client whose request came last.
+    /// The origin of its last request. The connection of a node serves one client after the other.
     pub serves: u64,
     closed: bool,
 }
