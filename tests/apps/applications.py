@@ -27,6 +27,7 @@ LARAVEL = ["php-cli", "php-redis", "php-predis", "php-laravel-framework"]
 # The ways of ways.py.
 PLAIN_URL = ("node",)
 ANY_URL = ("node", "sentinel", "stock")
+ALL_WAYS = (*ANY_URL, "gateway")
 
 
 @dataclass
@@ -50,8 +51,8 @@ class Application(Program):
 APPLICATIONS = {
     application.name: application
     for application in [
-        Application("sidekiq", ["ruby", "sidekiq_jobs.rb"], title="Sidekiq 6.4", apt=["ruby-sidekiq"]),
-        Application("celery", ["python3", "celery_jobs.py"], title="Celery 5.7", pip=["celery==5.7.0", REDIS_PY]),
+        Application("sidekiq", ["ruby", "sidekiq_jobs.rb"], ALL_WAYS, title="Sidekiq 6.4", apt=["ruby-sidekiq"]),
+        Application("celery", ["python3", "celery_jobs.py"], ALL_WAYS, title="Celery 5.7", pip=["celery==5.7.0", REDIS_PY]),
         Application("huey", ["python3", "huey_jobs.py"], title="huey 3.5", pip=["huey==3.5.5", REDIS_PY], short=True),
         Application("dramatiq", ["python3", "dramatiq_jobs.py"], title="Dramatiq 2.2", pip=["dramatiq==2.2.1", REDIS_PY]),
         Application("arq", ["python3", "arq_jobs.py"], title="arq 0.28", pip=["arq==0.28.0", "redis==5.3.1"]),

@@ -22,6 +22,7 @@ class Column:
 COLUMNS = {
     "node-hand-over": Column("a node that survives: hand-over", "node", False, ALL),
     "node-kill": Column("`kill -9`", "node", True, ALL),
+    "gateway-kill": Column("a gateway: `kill -9`", "gateway", True, ALL),
     "sentinel-hand-over": Column("Sentinel URL: hand-over", "sentinel", False, JOBS),
     "stock-hand-over": Column("stock Sentinel: `FAILOVER`", "stock", False, (), most_events=1),
     "stock-kill": Column("`kill -9`", "stock", True, (), most_events=5),

@@ -1,5 +1,6 @@
 """The ways in which an application reaches three servers, and what is done to those."""
 
+import itertools
 import re
 from pathlib import Path
 
@@ -34,7 +35,15 @@ class Plain(Node):
         return super().info(command)
 
 
-class SurvivingNode(Cluster):
+class Members(Cluster):
+    def crash(self, victim):
+        victim.kill()
+        self.leader()
+        victim.start()
+        self.leader()
+
+
+class SurvivingNode(Members):
     """A plain URL to the first node. It leads in its turn, but is never killed."""
 
     def environment(self):
@@ -45,14 +54,38 @@ class SurvivingNode(Cluster):
             self.hand_over()
         return self.leader()
 
-    def crash(self, victim):
-        victim.kill()
-        self.leader()
-        victim.start()
-        self.leader()
+
+class Gateway(Members):
+    """A plain URL to a gateway. Of three kills two meet the leader, and one the member that the gateway taps."""
+
+    def __init__(self, directory, settings):
+        super().__init__(directory, settings)
+        self.gateway = Node(4, free_ports(1), directory / "gateway", [])
+        self.victims = itertools.cycle([self.leader, self.tapped, self.leader])
+        command = self.gateway.command
+        command[command.index("--loadmodule") + 2 :] = ["gateway=yes", f"seeds={','.join(map(address, self.nodes))}"]
+
+    def form(self):
+        super().form()
+        self.gateway.start()
+        wait_for("the gateway", lambda: self.gateway.info().get("raft_ready") == "yes")
+
+    def environment(self):
+        return {"SERVER": address(self.gateway)}
+
+    def tapped(self):
+        members = {address(node): node for node in self.nodes}
+        return wait_for("the gateway to tap a member", lambda: members.get(self.gateway.info().get("raft_gateway_member")))
+
+    def victim(self):
+        return next(self.victims)()
+
+    def stop(self):
+        super().stop()
+        self.gateway.kill()
 
 
-class SentinelUrl(Cluster):
+class SentinelUrl(Members):
     def environment(self):
         return {"SENTINELS": ",".join(map(address, self.nodes))}
 
@@ -129,4 +162,4 @@ class StockSentinel:
             server.kill()
 
 
-WAYS = {"node": SurvivingNode, "sentinel": SentinelUrl, "stock": StockSentinel}
+WAYS = {"node": SurvivingNode, "gateway": Gateway, "sentinel": SentinelUrl, "stock": StockSentinel}
