@@ -96,7 +96,8 @@ class Judge:
         return [f"{row} at {setup}/{scenario} {failure}" for failure in found]
 
     def excesses(self, row, setup, scenario, outcome):
-        control = control_of(setup, scenario)
+        # The node of a plain client survives a crash of the leader, and has the reply.
+        control = None if row.split("/")[1].startswith("plain") else control_of(setup, scenario)
         bounds = {kind: count for kind, count in self.stated_effects(row, control).items() if (row, control, kind) in self.shown}
         bounds["errors"] = self.stated_errors(row, setup, scenario)
         for kind, count in [("errors", len(outcome.errors)), ("doubled", outcome.doubled), ("lost", outcome.lost)]:

@@ -20,14 +20,14 @@ BOUNDS = """
 |---|---|---|---|---|---|---|---|---|
 | resends, reports | cluster, sentinel | 0 | 1 | 2 | 3 | 4 | 5 | 6 |
 | reports | cluster-multi | | 0 | | 0 | 0 | 0 | 0 |
-| queue | plain | 0 | | | 0 | 0 | 0 | |
+| queue | plain, cluster | 0 | | | 0 | 0 | 0 | |
 
 | programs | modes | closed | failover |
 |---|---|---|---|
 | resends | cluster | 1 doubled | none |
 | resends | sentinel | 1 doubled | 1 doubled |
 | resends | cluster-multi | none | none |
-| queue | plain | 1 doubled, 1 lost | none |
+| queue | plain, cluster | 1 doubled, 1 lost | none |
 """
 
 
@@ -75,15 +75,20 @@ class Verdicts(unittest.TestCase):
 
     def test_a_stated_double_or_loss_needs_the_control_and_has_a_bound(self):
         for kind in ["doubled", "lost"]:
-            self.assertEqual(self.verdict("queue/plain", "proxy/kill", **{kind: 1}), [f"has 1 {kind}, and the bound is 0"])
-        self.assertEqual(self.verdict("queue/plain", "control/closed", doubled=1, lost=1), [])
+            self.assertEqual(self.verdict("queue/cluster", "proxy/kill", **{kind: 1}), [f"has 1 {kind}, and the bound is 0"])
+        self.assertEqual(self.verdict("queue/cluster", "control/closed", doubled=1, lost=1), [])
         for kind in ["doubled", "lost"]:
-            self.assertEqual(self.verdict("queue/plain", "proxy/kill", **{kind: 1}), [])
-            self.assertEqual(self.verdict("queue/plain", "proxy/kill", **{kind: 2}), [f"has 2 {kind}, and the bound is 1"])
+            self.assertEqual(self.verdict("queue/cluster", "proxy/kill", **{kind: 1}), [])
+            self.assertEqual(self.verdict("queue/cluster", "proxy/kill", **{kind: 2}), [f"has 2 {kind}, and the bound is 1"])
 
     def test_a_control_that_does_not_show_what_is_stated_fails_and_allows_nothing(self):
-        self.assertEqual(self.verdict("queue/plain", "control/closed", doubled=1), ["has lost nothing, although the manual says so"])
-        self.assertEqual(self.verdict("queue/plain", "proxy/kill", doubled=1, lost=1), ["has 1 lost, and the bound is 0"])
+        self.assertEqual(self.verdict("queue/cluster", "control/closed", doubled=1), ["has lost nothing, although the manual says so"])
+        self.assertEqual(self.verdict("queue/cluster", "proxy/kill", doubled=1, lost=1), ["has 1 lost, and the bound is 0"])
+
+    def test_a_plain_client_may_double_nothing_at_a_crash_of_another_node(self):
+        for row in ["queue/plain", "queue/plain-multi"]:
+            self.assertEqual(self.verdict(row, "control/closed", doubled=1, lost=1), [])
+            self.assertEqual(self.verdict(row, "proxy/kill", doubled=1), ["has 1 doubled, and the bound is 0"])
 
     def test_what_the_control_shows_is_not_allowed_unless_it_is_stated(self):
         for row in ["reports/cluster", "resends/cluster-multi"]:
