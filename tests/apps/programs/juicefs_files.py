@@ -52,13 +52,14 @@ def main():
     if not (HOME / "objects").exists():
         subprocess.check_call([*JUICEFS, "format", "--trash-days=0", "--storage=file", f"--bucket={HOME}/objects/", URL, "jobs"])
     options = ["--no-usage-report", "--backup-meta=0", "--cache-size=0", "--metrics=127.0.0.1:0"]
+    # This runs the mount without its supervisor, which cannot be killed while it waits for a dead mount.
+    os.environ["JFS_SUPERVISOR"] = str(os.getpid())
+    MOUNT.mkdir(exist_ok=True)
     mount = subprocess.Popen([*JUICEFS, "mount", *options, URL, MOUNT], stdin=subprocess.DEVNULL)
     while not os.path.ismount(MOUNT):
         if mount.poll() is not None:
             sys.exit("JuiceFS cannot be mounted")
         time.sleep(0.05)
-    # This socket serves upgrades only, and would outlive a mount that is killed.
-    Path(f"/tmp/fuse_fd_comm.{mount.pid}").unlink(missing_ok=True)
     ledger.main(send, run_worker)
     subprocess.check_call(["fusermount3", "-u", MOUNT])
     mount.wait()
