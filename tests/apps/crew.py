@@ -13,7 +13,8 @@ from outcomes import Ledger
 # The producer keeps this many jobs waiting, so that workers are taking jobs when an event comes.
 BACKLOG = 30
 # Beyond the backlog it still sends a job after each such time, because those that seem to wait may be lost.
-TRICKLE_S = 0.05
+# It is long, or the backlog would outgrow slow workers.
+TRICKLE_S = 1
 
 
 class Crew:
