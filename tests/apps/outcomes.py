@@ -21,7 +21,7 @@ class Column:
 
 COLUMNS = {
     "node-hand-over": Column("a node that survives: hand-over", "node", False, ALL),
-    "node-kill": Column("`kill -9`", "node", True, ALL),
+    "node-kill": Column("a node that survives: `kill -9`", "node", True, ALL),
     "gateway-kill": Column("a gateway: `kill -9`", "gateway", True, ALL),
     "sentinel-hand-over": Column("Sentinel URL: hand-over", "sentinel", False, JOBS),
     "stock-hand-over": Column("stock Sentinel: `FAILOVER`", "stock", False, (), most_events=1),

@@ -51,5 +51,5 @@ class Judge(unittest.TestCase):
     def test_the_table_leaves_a_cell_empty_that_has_not_run(self):
         self.assertEqual(
             table({"huey": {"node-kill": outcome()}}, {"node-kill": 30, "stock-kill": 5}),
-            "| | `kill -9` (30) | `kill -9` (5) |\n|---|---|---|\n| huey | 0 | |",
+            "| | a node that survives: `kill -9` (30) | `kill -9` (5) |\n|---|---|---|\n| huey | 0 | |",
         )
