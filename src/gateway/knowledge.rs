@@ -8,6 +8,7 @@ use crate::consensus::{Index, NodeId};
 use crate::limits::Secret;
 use crate::link::PeerIdentity;
 use crate::model::bridge::ToMain;
+use crate::model::receipts::Logged;
 use crate::model::settings::check_cluster_name;
 use crate::model::shared_config::ToServer;
 use crate::model::status::{GatewayStatus, State, Status};
@@ -22,6 +23,7 @@ pub struct Effects {
     /// The links prove this from now on.
     pub identity: Option<PeerIdentity>,
     pub to_main: Vec<ToMain>,
+    pub logged: Vec<Logged>,
 }
 
 /// Why an answer is of no use.
@@ -99,6 +101,7 @@ impl Knowledge {
         // A6: these entries are asked for again, with their messages.
         if asked.listens >= listens || self.next == 0 {
             self.next = news.next;
+            effects.logged = news.logged;
             effects.to_main.extend((!news.heard.is_empty()).then_some(ToMain::Heard(news.heard)));
         }
         let before = self.heard_leader().cloned();
@@ -134,6 +137,7 @@ impl Knowledge {
             term: self.term(),
             leader_id: leader.map(|leader| leader.id),
             leader_addr: leader.map(|leader| leader.address.clone()),
+            leader_gives_receipts: leader.is_some_and(|leader| leader.gives_receipts),
             shares_config: self.shares_users,
             leader_changes: self.leader_changes,
             gateway: Some(GatewayStatus { failed: self.failed.clone(), ..gateway }),

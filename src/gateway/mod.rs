@@ -78,10 +78,11 @@ impl Gateway {
         gateway.publish(&gateway.lock());
         // No login counts before a member has said whether the cluster has users.
         gateway.bridge.tell_main(ToMain::Sharing(ToServer::Expect));
-        let spread =
+        let origin =
             getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"))?;
+        gateway.bridge.receipts.set_origin(origin);
         let (tapping, confirming) = (gateway.clone(), gateway.clone());
-        threads::spawn("raft-tap", move || tapping.tap(Route::new(spread)))?;
+        threads::spawn("raft-tap", move || tapping.tap(Route::new(origin)))?;
         threads::spawn("raft-logins", move || confirming.confirm_logins())?;
         Ok(gateway)
     }
@@ -166,6 +167,7 @@ impl Gateway {
             // A member that may not be sound answers sooner, so that another one can be tried.
             let unsound_us = settings.request_timeout_ms * 1000;
             let asked = Question {
+                origin: self.bridge.receipts.origin(),
                 listens: self.listens(),
                 wait_us: if is_sound { settings.election_timeout_ms * 500 } else { unsound_us },
                 ..self.lock().knowledge.question()
@@ -196,6 +198,9 @@ impl Gateway {
             effects.identity.into_iter().for_each(|identity| self.bridge.tell_raft(ToLinks::Prove(identity)));
             self.publish(&shared);
             effects.to_main.into_iter().for_each(|message| self.bridge.tell_main(message));
+            if !effects.logged.is_empty() {
+                self.bridge.tell_logged(effects.logged);
+            }
             if shared.unconfirmed.0 >= MAX_UNCONFIRMED {
                 return Err(std::mem::take(&mut shared.unconfirmed).1);
             }

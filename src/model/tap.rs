@@ -4,6 +4,7 @@
 //! numbers at the end, and other lines: this one skips both.
 
 use super::lapses::Lapse;
+use super::receipts::{Logged, Receipt};
 use super::shared_config::Change;
 use crate::consensus::{Index, NodeId, Term};
 use crate::limits::Secret;
@@ -172,6 +173,8 @@ pub struct News {
     /// The answer covers the entries from the question's `next` up to the one before this.
     pub next: Index,
     pub heard: Vec<Heard>,
+    /// What those entries say about the commands of the question's `origin`.
+    pub logged: Vec<Logged>,
 }
 
 fn line(out: &mut Vec<u8>, name: &str, numbers: &[u64], words: &[&[u8]]) {
@@ -210,6 +213,17 @@ impl News {
                     line(&mut out, "LAPSE", &[*database], &[lapse.event(), key])
                 }
                 Heard::Gap => line(&mut out, "UNHEARD", &[], &[]),
+            }
+        }
+        for logged in &self.logged {
+            match logged {
+                Logged::Receipt(Receipt { client, number, begun, offset, output, is_last }) => {
+                    let numbers = [*client, *number, *begun as u64, *offset as u64, (*is_last).into()];
+                    line(&mut out, "RECEIPT", &numbers, &[output])
+                }
+                Logged::Term(term) => line(&mut out, "TERM", &[*term], &[]),
+                Logged::Split { turn, is_over } => line(&mut out, "SPLIT", &[*turn, (*is_over).into()], &[]),
+                Logged::Gap => line(&mut out, "GAP", &[], &[]),
             }
         }
         out
@@ -256,6 +270,17 @@ impl News {
                     }))
                 }
                 b"UNHEARD" => news.heard.push(Heard::Gap),
+                b"RECEIPT" => news.logged.push(Logged::Receipt(Receipt {
+                    client: line.number(1)?,
+                    number: line.number(2)?,
+                    begun: line.number(3)?,
+                    offset: line.number(4)?,
+                    is_last: flag(5)?,
+                    output: bytes(6)?.into(),
+                })),
+                b"TERM" => news.logged.push(Logged::Term(line.number(1)?)),
+                b"SPLIT" => news.logged.push(Logged::Split { turn: line.number(1)?, is_over: flag(2)? }),
+                b"GAP" => news.logged.push(Logged::Gap),
                 _ => {}
             }
         }
@@ -301,6 +326,19 @@ mod tests {
             users: Some(Change { version: 1, is_whole: true, ..Change::default() }),
             is_confirmed: true,
             next: 8,
+            logged: vec![
+                Logged::Term(3),
+                Logged::Receipt(Receipt {
+                    client: 1,
+                    number: 2,
+                    begun: 3,
+                    offset: 4,
+                    output: ":5\r\n".into(),
+                    is_last: false,
+                }),
+                Logged::Split { turn: 6, is_over: true },
+                Logged::Gap,
+            ],
             heard: vec![
                 message,
                 Heard::Lapse { database: 3, lapse: Lapse::Evicted, key: b"k".into() },

@@ -151,6 +151,20 @@ fn clients_and_subscribers_of_a_gateway_outlive_each_server() {
     cluster.transfer_from(leader);
     goes_on("handed-over");
 
+    let leader = cluster.serving_leader();
+    cluster.server(leader).pause();
+    goes_on("leader-paused");
+    cluster.server(leader).resume();
+
+    for kills_leader in [true, false, true] {
+        let node =
+            if kills_leader { cluster.serving_leader() } else { tapped_follower(&mut cluster, &gateway) };
+        cluster.kill(node);
+        goes_on("killed");
+        cluster.restart(node);
+        wait_health(cluster.server_at(node), "ready");
+    }
+
     let accounts = clients.stop_within("a gateway", 2 * PATIENCE);
     without_errors(&accounts);
     assert!(accounts.iter().all(|account| account.redirections == 0));

@@ -3,6 +3,7 @@
 use super::*;
 use crate::model::bridge::changes::{Call, ChangesOutcome};
 use crate::model::bridge::ToNode;
+use crate::model::receipts::{BatchName, Logged, Receipt, Writer};
 use crate::model::shared_config::{Change, FromServer};
 use crate::model::tap::{name_of, Heard, Listens, News, Question, SecretNews};
 
@@ -93,4 +94,22 @@ fn the_secret_goes_only_to_a_login_that_is_confirmed_and_newer_than_it() {
     assert_eq!(follower.tap(Question { wait_us: 0, ..first }).unwrap().secret, SecretNews::None);
     follower.node.secret = vec![8; 32];
     assert_eq!(follower.tap(from(4)).map(|news| news.secret), Some(SecretNews::NeedsLogin));
+}
+
+#[test]
+fn receipts_wait_for_company_until_a_later_term_is_committed() {
+    let (mut follower, mut writer, mut payload) =
+        (Driven::tapped_follower(), Writer::default(), stream(&["INCR n"]));
+    for origin in [1, 2] {
+        writer.add(BatchName { origin, client: origin, number: 5 }, 1, 0, b":1\r\n");
+    }
+    crate::resp::encode_command(&mut payload, &[b"PING", &writer.into_words()[0]]);
+    follower.append(2, 2, (3, 2), &[Entry::new(4, 2, Kind::Normal, payload.into())], 4);
+    assert_eq!(follower.tap(from(4)), None);
+    follower.append(3, 3, (4, 2), &[effects(5, 3, "SET a 1")], 4);
+    let receipt = Receipt { client: 1, number: 5, begun: 1, output: ":1\r\n".into(), ..Receipt::default() };
+    assert_eq!(follower.news().unwrap().logged, [Logged::Receipt(receipt)]);
+    assert_eq!(follower.tap(from(5)), None);
+    follower.append(3, 3, (5, 3), &[], 5);
+    assert_eq!(follower.news().unwrap().logged, [Logged::Term(3)]);
 }

@@ -218,7 +218,7 @@ impl Node {
                 term: status.term,
                 id: leader.id,
                 address: leader.addr.clone(),
-                gives_receipts: is_new(leader.id),
+                gives_receipts: status.leader_gives_receipts,
             });
             let member = |it: &MemberStatus| tap::Member {
                 id: it.id,

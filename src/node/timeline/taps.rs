@@ -6,10 +6,11 @@
 //!   password and a rotation shut a gateway out, as they do a former member.
 
 use super::log_view::LogView;
-use crate::consensus::Index;
+use crate::consensus::{Index, Term};
 use crate::log::{Kind, LogError};
 use crate::model::bridge::changes::Call;
 use crate::model::lapses;
+use crate::model::receipts::{effects_length, Logged, Scanner};
 use crate::model::shared_config::State;
 use crate::model::status::Status;
 use crate::model::tap::{self, Heard, News, Outline, Question, SecretNews};
@@ -50,7 +51,7 @@ struct Waiting {
     request: Option<u64>,
     read_index: Option<Index>,
     news: News,
-    /// What `news` holds of the log.
+    /// The size of the receipts in `news`. Messages leave at once.
     bytes: usize,
 }
 
@@ -180,7 +181,7 @@ impl Waiting {
     fn advance<W: World>(
         &mut self,
         view: &View<W>,
-        searched: &mut BTreeMap<Index, Vec<Heard>>,
+        searched: &mut BTreeMap<Index, Searched>,
     ) -> Result<(), Fatal> {
         if view.users.is_none() {
             return Ok(()); // A2
@@ -191,25 +192,33 @@ impl Waiting {
         }
         if self.question.next == 0 {
             // A member that lags would begin with messages of the past.
-            self.news.next = if self.news.is_confirmed { view.committed + 1 } else { 0 };
+            if self.news.is_confirmed {
+                self.skip_to_end(view);
+            }
             return Ok(());
         }
         if self.question.confirms {
             return Ok(());
         }
         if self.news.next < view.log.first_index() {
-            self.news.next = view.committed + 1;
             self.news.heard.push(Heard::Gap);
+            self.news.logged.push(Logged::Gap);
+            self.skip_to_end(view);
             self.hurry(view.now_us);
         }
         self.read(view, searched)
+    }
+
+    fn skip_to_end<W>(&mut self, view: &View<W>) {
+        self.news.logged.extend(view.log.raft.term_at(view.committed).map(Logged::Term));
+        self.news.next = view.committed + 1;
     }
 
     /// A1.
     fn read<W: World>(
         &mut self,
         view: &View<W>,
-        searched: &mut BTreeMap<Index, Vec<Heard>>,
+        searched: &mut BTreeMap<Index, Searched>,
     ) -> Result<(), Fatal> {
         let mut read_bytes = 0;
         while self.news.next <= view.committed {
@@ -225,7 +234,9 @@ impl Waiting {
             };
             let payload = if entry.kind == Kind::Normal { &entry.payload[..] } else { &[] };
             read_bytes += payload.len() + ENTRY_BYTES;
-            let heard = searched.entry(self.news.next).or_insert_with(|| heard_in(payload));
+            let Searched { heard, effects_length } =
+                searched.entry(self.news.next).or_insert_with(|| search(payload));
+            self.scan(view, entry.term, &payload[*effects_length..]);
             let listens = self.question.listens;
             self.news.heard.extend(heard.iter().filter(|heard| heard.is_for(listens)).cloned());
             if !self.news.heard.is_empty() {
@@ -238,10 +249,36 @@ impl Waiting {
         }
         Ok(())
     }
+
+    /// Takes the `remarks` of the next entry, which is of `term`.
+    fn scan<W>(&mut self, view: &View<W>, term: Term, remarks: &[u8]) {
+        // The gateway knows the term of the entry before.
+        let (mut scanner, known) = (Scanner::new(self.question.origin), self.news.logged.len());
+        scanner.read(view.log.raft.term_at(self.news.next - 1).unwrap_or(0), &[], &mut self.news.logged);
+        self.news.logged.truncate(known);
+        scanner.read(term, remarks, &mut self.news.logged);
+        for logged in &self.news.logged[known..] {
+            self.due_us = self.due_us.min(match logged {
+                // Its client has the reply from the leader, unless a term or a last receipt follows.
+                Logged::Receipt(receipt) if !receipt.is_last => {
+                    self.bytes += receipt.output.len() + ENTRY_BYTES;
+                    self.since_us + GATHER_US
+                }
+                _ => view.now_us,
+            });
+        }
+    }
 }
 
-fn heard_in(payload: &[u8]) -> Vec<Heard> {
-    let (mut effects, mut heard) = (resp::effects(payload), Vec::new());
+/// What all gateways need of an entry.
+struct Searched {
+    heard: Vec<Heard>,
+    effects_length: usize,
+}
+
+fn search(payload: &[u8]) -> Searched {
+    let effects_length = effects_length(payload);
+    let (mut effects, mut heard) = (resp::effects(&payload[..effects_length]), Vec::new());
     while let Some(effect) = effects.step() {
         let database = effect.database;
         heard.extend(lapses::of_effect(&effect).map(|(lapse, key)| Heard::Lapse {
@@ -262,5 +299,5 @@ fn heard_in(payload: &[u8]) -> Vec<Heard> {
             });
         }
     }
-    heard
+    Searched { heard, effects_length }
 }
