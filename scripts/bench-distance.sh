@@ -8,13 +8,14 @@
 #     honesty     fails if a reply comes sooner than the network and the disks allow
 #     loopback    throughput, CPU and memory beside plain servers, on the disk of TMPDIR
 #     failover    from kill -9 of the leader to the next write, with and without a lease
+#     forwarding  the leader's CPU for forwarded writes, and the pause of a follower's client at kill -9 of the leader
 # BESIDE="0.2.0=FILE .." measures other module files in the same run. REDIS_SERVER is redis-8.8 of scripts/servers.sh
-# unless it is set. STRETCH=100 suits a busy machine, and STRETCH=1 one with many cores. ROUNDS repeats the last two parts.
+# unless it is set. STRETCH=100 suits a busy machine, and STRETCH=1 one with many cores. ROUNDS repeats the last three parts.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
 parts=("$@")
-[ "$#" -gt 0 ] || parts=(honesty latency bulk snapshot loopback failover)
+[ "$#" -gt 0 ] || parts=(honesty latency bulk snapshot loopback failover forwarding)
 if [ -z "${REDIS_SERVER:-}" ]; then
     scripts/servers.sh redis-8.8 >/dev/null
     export REDIS_SERVER="$(server_of redis-8.8)"
@@ -31,7 +32,7 @@ ulimit -Sn "$(ulimit -Hn)"
 # Simulated disks are memory and a delay.
 measure() {
     case "$1" in
-    loopback | failover) "$bench" "$1" ;;
+    loopback | failover | forwarding) "$bench" "$1" ;;
     *) TMPDIR=/dev/shm "$bench" "$1" ;;
     esac
 }

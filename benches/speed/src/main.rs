@@ -6,6 +6,7 @@
 mod distance;
 mod failover;
 mod floor;
+mod forwarding;
 mod honesty;
 mod large;
 mod load;
@@ -21,10 +22,11 @@ mod systems;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const PARTS: [(&str, fn()); 9] = [
+const PARTS: [(&str, fn()); 10] = [
     ("floor", floor::measure),
     ("loopback", loopback::measure),
     ("failover", failover::measure),
+    ("forwarding", forwarding::measure),
     ("latency", distance::latency),
     ("bulk", distance::bulk),
     ("snapshot", snapshot::measure),
