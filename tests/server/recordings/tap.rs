@@ -2,6 +2,8 @@
 //!
 //! The addresses are fixed, because recorded logs and maps name them. A test binds them all before it starts a node, so a
 //! node on a recorded directory dials only that test's own sockets. Other tests wait for the addresses meanwhile.
+//!
+//! It refuses receipts as a node of 0.3 does, so the nodes say to each other what they would say to that release.
 
 use cluster::{millis, wait_for, PATIENCE};
 use redisraft::resp::{parse_long_reply, Reply};
@@ -12,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 const NODES: u8 = 8;
+const NO_RECEIPTS: &[u8] = b"-ERR wrong number of arguments for 'raft.forward' command\r\n";
 
 /// Where clients and other groups reach a node.
 pub fn address(node: u8) -> SocketAddr {
@@ -125,24 +128,27 @@ impl Shared {
             scope.spawn(|| {
                 pump(&acceptor, &dialler, |reply| {
                     self.lock().connections[number].replies.push(reply.clone());
-                    true
+                    (&dialler).write_all(&reply.bytes).is_ok()
                 })
             });
             pump(&dialler, &acceptor, |request| {
+                if request.text() == "RAFT.FORWARD RECEIPTS" {
+                    return (&dialler).write_all(NO_RECEIPTS).is_ok();
+                }
                 self.lock().connections[number].requests.push(request.clone());
-                self.admit(request)
+                self.admit(request) && (&acceptor).write_all(&request.bytes).is_ok()
             });
         });
     }
 }
 
-/// Carries messages until a side ends or `admit` refuses one, and then closes both sides.
-fn pump(mut from: &TcpStream, mut to: &TcpStream, admit: impl Fn(&Message) -> bool) {
+/// Reads messages until `from` ends or `pass_on` fails, and then closes both sides.
+fn pump(mut from: &TcpStream, to: &TcpStream, pass_on: impl Fn(&Message) -> bool) {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 1 << 14]);
     let _ = to.set_nodelay(true);
     while let Ok(length @ 1..) = from.read(&mut chunk) {
         bytes.extend(&chunk[..length]);
-        if !Message::take_all(&mut bytes).iter().all(|it| admit(it) && to.write_all(&it.bytes).is_ok()) {
+        if !Message::take_all(&mut bytes).iter().all(&pass_on) {
             break;
         }
     }
