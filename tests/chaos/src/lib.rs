@@ -14,6 +14,7 @@
 //! the dataset, and the logs must be whole and agree.
 
 pub mod cache;
+pub mod chronicle;
 pub mod client;
 pub mod effects;
 pub mod features;

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 use redisraft_chaos::features::Feature;
-use redisraft_chaos::plan::{Plan, Scale};
+use redisraft_chaos::fleet::{former_module, has_io_threads};
+use redisraft_chaos::plan::{FormerRelease, Plan, Scale};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
 
@@ -31,6 +32,12 @@ struct Arguments {
     /// Let clients and nodes talk TLS, whatever the seed draws.
     #[arg(long)]
     tls: bool,
+    /// Let nodes forward, and so judge patient clients, whatever the seed draws.
+    #[arg(long)]
+    forwarding: bool,
+    /// Whether nodes run the release whose module FORMER_MODULE names.
+    #[arg(long, value_enum, default_value_t)]
+    former_release: FormerRelease,
     /// Nodes at the beginning; by default 3 or 5 by the seed.
     #[arg(long)]
     nodes: Option<usize>,
@@ -56,6 +63,10 @@ const LONG: Duration = Duration::from_secs(20 * 60);
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.former_release == FormerRelease::Always && (former_module().is_none() || has_io_threads()) {
+        eprintln!("--former-release always needs FORMER_MODULE, and does not go with IO_THREADS");
+        return ExitCode::from(2);
+    }
     let scale = Scale {
         nodes: arguments.nodes,
         rounds: arguments.rounds,
@@ -66,9 +77,12 @@ fn main() -> ExitCode {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_secs());
     let bound = Duration::from_secs(arguments.bound_seconds);
     let (started, mut summary, mut failures) = (Instant::now(), Summary::default(), Vec::new());
+    summary.former_release = arguments.former_release;
     for seed in arguments.seed.or(arguments.first).unwrap_or(clock).. {
         let mut plan = Plan::draw(seed, &scale);
         plan.features.extend(arguments.tls.then_some(Feature::Tls));
+        plan.features.extend(arguments.forwarding.then_some(Feature::Forwarding));
+        plan.set_former_release(arguments.former_release);
         // The second half of a long run passes over seeds until it has had everything.
         if duration >= LONG
             && (duration / 2..duration).contains(&started.elapsed())

@@ -314,6 +314,17 @@ pub struct Event {
     pub fault: Fault,
 }
 
+/// Whether nodes run the former release.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum FormerRelease {
+    /// As the seed says.
+    #[default]
+    Drawn,
+    /// At least one, from the beginning of each round.
+    Always,
+    Never,
+}
+
 /// How long and how large runs are.
 #[derive(Clone, Debug)]
 pub struct Scale {
@@ -339,6 +350,8 @@ pub struct Plan {
     pub backup_interval: &'static str,
     /// A fault that cannot begin yet waits, with all later ones. Otherwise it is left out.
     pub waits_for_faults: bool,
+    /// The last node of the former release is not upgraded.
+    pub stays_mixed: bool,
     pub rounds: Vec<Vec<Event>>,
 }
 
@@ -370,6 +383,7 @@ impl Plan {
             tuning,
             backup_interval: random.pick::<&str>(&["5s", "20s", "1d"]),
             waits_for_faults: false,
+            stays_mixed: false,
             rounds: vec![Vec::new(); scale.rounds],
         };
         let (first, second) = KINDS.split_at(SECOND_SCHEDULE);
@@ -387,6 +401,18 @@ impl Plan {
             }
         }
         plan
+    }
+
+    pub fn set_former_release(&mut self, choice: FormerRelease) {
+        self.stays_mixed = choice == FormerRelease::Always;
+        for events in &mut self.rounds {
+            let fault = Fault::SwitchRelease(Target::Follower(0));
+            match choice {
+                FormerRelease::Drawn => {}
+                FormerRelease::Always => events.insert(0, Event { at_ms: 0, lasts_ms: 400, fault }),
+                FormerRelease::Never => events.retain(|event| event.fault.kind() != OTHER_RELEASE),
+            }
+        }
     }
 
     pub fn has(&self, feature: Feature) -> bool {

@@ -13,11 +13,12 @@ use redisraft_sim::random::Random;
 use crate::cache;
 use crate::client::{Client, Habit};
 use crate::effects::{
-    BACKUPS_REBUILT, DELETED_USERS, FLIPPED_IN_LOG, OVERDUE, READ_ON_REPLICA, REVOKED_LOGINS,
+    BACKUPS_REBUILT, DELETED_USERS, FLIPPED_IN_LOG, OVERDUE, READ_ON_REPLICA, RECOVERED, REVOKED_LOGINS,
 };
 use crate::features::Feature;
 use crate::fleet::Fleet;
 use crate::judges::observer::Observer;
+use crate::judges::patient::Patients;
 use crate::judges::replica::Replica;
 use crate::judges::{backups, changes, logins, logs, silence, warden};
 use crate::nemesis::{Nemesis, NewClient};
@@ -128,6 +129,9 @@ impl Drop for Crowd {
 impl Run<'_> {
     fn perform(&mut self, fleet: &mut Fleet, summary: &mut Summary) -> Result<()> {
         fleet.form()?;
+        if fleet.has(Feature::Forwarding) {
+            fleet.start_gateway(self.bound)?;
+        }
         let connection = fleet.roster.connect(fleet.port(0), PATIENCE);
         summary.can_pause |= connection.is_some_and(|mut connection| is_native(&mut connection));
         let observer = Observer::start(fleet.roster.clone());
@@ -139,6 +143,9 @@ impl Run<'_> {
         let result =
             rounds.try_for_each(|(number, events)| self.round(number, events, &mut nemesis, &copies));
         let result = result.and_then(|()| self.judge_backups(nemesis.fleet));
+        nemesis.fleet.effects.add(RECOVERED, nemesis.fleet.recovered_at_gateway().unwrap_or(0));
+        // It goes with the directory, unless the run fails.
+        let _ = fs::write(nemesis.fleet.directory().join("chronicle.txt"), nemesis.chronicle.to_string());
         summary.add_run(self.plan, &lock(self.record), &nemesis, &observer.view());
         result?;
         drop((observer, copies));
@@ -169,6 +176,7 @@ impl Run<'_> {
         let warden =
             self.plan.has(Feature::SharedConfig).then(|| warden::start(roster.clone(), random(500), number));
         let intruder = logins::start(roster.clone());
+        let mut patients = Patients::start(nemesis.fleet, number);
         lock(self.record).start_listening();
         let played = nemesis.play(events, &|| crowd.is_over());
         let served = played.and_then(|()| self.serve(nemesis, &crowd));
@@ -177,6 +185,10 @@ impl Run<'_> {
         met?;
         let users = users.transpose()?.unwrap_or_default();
         served?;
+        let dismissed = nemesis.await_service(&mut || patients.dismiss());
+        let testimony = patients.stop(nemesis.fleet, self.bound)?;
+        // A client that has waited in vain is in the testimony.
+        dismissed.or_else(|it| if matches!(it, Violation::NotAlive { .. }) { Ok(()) } else { Err(it) })?;
         nemesis.finish_errands()?;
         nemesis.restore_all()?;
         cache.stop();
@@ -193,7 +205,8 @@ impl Run<'_> {
             fleet.effects.add(READ_ON_REPLICA, replica.judge(fleet, bound)?);
         }
         copies.reader.judge(fleet, bound)?;
-        lock(self.record).judge()
+        lock(self.record).judge()?;
+        testimony.judge(fleet, &nemesis.chronicle)
     }
 
     fn start_clients(&self, round: usize, fleet: &Fleet) -> Crowd {
@@ -240,7 +253,7 @@ impl Run<'_> {
     fn serve(&self, nemesis: &mut Nemesis, crowd: &Crowd) -> Result<()> {
         nemesis.heal()?;
         let goal = lock(self.record).answers() + SERVED;
-        nemesis.await_service(&|| lock(self.record).answers() >= goal || crowd.is_over())
+        nemesis.await_service(&mut || lock(self.record).answers() >= goal || crowd.is_over())
     }
 
     /// Writes once, then reads everything: what was acknowledged must be there.

@@ -9,7 +9,7 @@ use crate::features::{self, Feature, Features};
 use crate::fleet::{former_module, has_io_threads};
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
-use crate::plan::{Plan, KINDS, OTHER_RELEASE};
+use crate::plan::{FormerRelease, Plan, KINDS, OTHER_RELEASE};
 use crate::record::Record;
 use crate::violation::{Result, Violation};
 
@@ -20,6 +20,7 @@ pub struct Summary {
     features: Vec<Features>,
     /// The servers take `CLIENT PAUSE`, which Redis 7.0 refuses.
     pub can_pause: bool,
+    pub former_release: FormerRelease,
     answered: Counts,
     unknown: Counts,
     refused: BTreeMap<String, u64>,
@@ -28,6 +29,9 @@ pub struct Summary {
     done: Counts,
     /// What came of the faults.
     effects: Counts,
+    /// What patient clients have seen, by the bound that allows it.
+    excused_closings: Counts,
+    excused_errors: Counts,
     leader_changes: u64,
     longest_silence: Duration,
     longest_silence_seed: u64,
@@ -56,7 +60,7 @@ const OPERATIONS: [&str; 12] = [
 ];
 
 /// What must have come of a long run, each with the kind of fault or the feature that brings it about.
-const EFFECTS: [(&str, &str); 41] = [
+const EFFECTS: [(&str, &str); 45] = [
     ("connections torn at a byte", "tear"),
     ("connections cut", "partition"),
     ("messages held back", "partition"),
@@ -98,6 +102,10 @@ const EFFECTS: [(&str, &str); 41] = [
     (effects::READ_ON_REPLICA, "ReplicationPort"),
     (effects::EVICTED, "Maxmemory"),
     (effects::FORWARDED, "Forwarding"),
+    (effects::PATIENT_OPERATIONS, "Forwarding"),
+    (effects::PATIENT_JOBS, "Forwarding"),
+    (effects::PATIENT_CHANGES, "Forwarding"),
+    (effects::RECOVERED, "Forwarding"),
 ];
 
 impl Summary {
@@ -113,6 +121,8 @@ impl Summary {
         add(&mut self.done, &nemesis.done);
         add(&mut self.effects, &nemesis.fleet.effects.counts());
         add(&mut self.effects, &view.sums);
+        add(&mut self.excused_closings, &nemesis.fleet.excused_closings.counts());
+        add(&mut self.excused_errors, &nemesis.fleet.excused_errors.counts());
         for event in plan.rounds.iter().flatten() {
             *self.planned.entry(event.fault.kind()).or_default() += 1;
         }
@@ -162,10 +172,13 @@ impl Summary {
     /// What a long run must have had and has not, each with the kind of fault or the feature that brings it about.
     fn missing(&self) -> Vec<(String, String)> {
         let kinds = KINDS.into_iter().filter(|kind| !self.done.contains_key(kind));
-        let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || !has_io_threads()).map(|kind| (kind, kind));
+        let may_mix = !has_io_threads() && self.former_release != FormerRelease::Never;
+        let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || may_mix).map(|kind| (kind, kind));
         let effects = EFFECTS
             .into_iter()
-            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause));
+            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause))
+            // A member of release 0.3.0 prevents receipts.
+            .filter(|(name, _)| *name != effects::RECOVERED || self.former_release != FormerRelease::Always);
         let operations =
             OPERATIONS.into_iter().filter(|it| !self.answered.contains_key(it)).map(|it| (it, "kill"));
         let features = features::all().filter(|it| self.seeds_with(&[*it]) == 0).map(|it| format!("{it:?}"));
@@ -186,13 +199,16 @@ impl Summary {
     /// All in one line.
     pub fn counts(&self, failures: usize) -> String {
         format!(
-            "{} seeds, {failures} failed, {} faults of {} of {} kinds, {} changes of leader, {} operations answered",
+            "{} seeds, {failures} failed, {} faults of {} of {} kinds, {} changes of leader, {} operations answered, \
+             {} of patient clients, {} replies from the log",
             self.seeds.len(),
             self.done.values().sum::<u64>(),
             self.done.len(),
             KINDS.len(),
             self.leader_changes,
-            self.answers()
+            self.answers(),
+self.effect(effects::PATIENT_OPERATIONS),
+self.effect(effects::RECOVERED)
         )
     }
 
@@ -237,6 +253,8 @@ impl fmt::Display for Summary {
         table(formatter, "answered", &self.answered)?;
         table(formatter, "of unknown outcome (only what writes)", &self.unknown)?;
         table(formatter, "refused, and sent again", &self.refused)?;
+        table(formatter, "closings of patient clients, all excused", &self.excused_closings)?;
+        table(formatter, "errors and nils of patient clients, all excused", &self.excused_errors)?;
         writeln!(formatter, "faults: {}", self.done.values().sum::<u64>())?;
         for (kind, planned) in &self.planned {
             let done = self.done.get(kind).copied().unwrap_or(0);

@@ -48,6 +48,12 @@ pub enum Violation {
     Restore { reply: String, found: String },
     #[error("the backups of node {node}: {what}")]
     Backups { node: usize, what: String },
+    #[error("the patient client {client} of {place}: {what}")]
+    Patient { place: String, client: i64, what: String },
+    #[error("patient clients have seen {count} things that nothing in chronicle.txt allows:\n{first}")]
+    Unexcused { count: usize, first: String },
+    #[error("the queue {key} of patient clients: {what}")]
+    Jobs { key: String, what: String },
     #[error("the run proves nothing: {0}")]
     Vacuous(String),
 }

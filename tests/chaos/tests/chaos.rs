@@ -30,6 +30,7 @@ fn written(seed: u64, nodes: usize, others: &[Feature], rounds: &[&[(u64, u64, F
         tuning: vec![("raft.log-segment-size", 64 << 10), ("raft.election-timeout", 1000)],
         backup_interval: "1d",
         waits_for_faults: true,
+        stays_mixed: false,
         rounds: rounds.iter().map(|events| events.iter().map(event).collect()).collect(),
     }
 }
@@ -98,7 +99,10 @@ fn drawn(seed: u64, nodes: usize, round_ms: u64, others: &[Feature]) -> Plan {
 
 #[test]
 fn five_nodes_with_a_witness_survive_drawn_faults() {
-    play(&drawn(105, 5, 12_000, &[Feature::Witness, Feature::Forwarding, Feature::SharedBackupDir]), &[]);
+    play(
+        &drawn(105, 5, 12_000, &[Feature::Witness, Feature::Forwarding, Feature::SharedBackupDir]),
+        &[effects::PATIENT_OPERATIONS, effects::PATIENT_JOBS],
+    );
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The servers of a run: each a process of its own with the shim before its disk and clock, and a proxy between all.
 
 mod config;
+mod gateway;
 mod members;
 
 use std::fs;
@@ -97,8 +98,12 @@ pub struct Fleet {
     pub plan: Plan,
     pub proxy: Proxy,
     pub nodes: Vec<Node>,
+    pub gateway: Option<Server>,
     pub roster: Roster,
     pub effects: Effects,
+    /// What patient clients have seen, by the bound that allows it.
+    pub excused_closings: Effects,
+    pub excused_errors: Effects,
     /// How many more nodes may be wiped or damaged before the cluster has converged again.
     pub spare_disks: usize,
     /// A node was wiped or damaged since then, so none may be removed.
@@ -122,7 +127,10 @@ impl Fleet {
             proxy: Proxy::default(),
             nodes: Vec::new(),
             roster: Roster::new(tls, plan.has(Feature::Seeds)),
+            gateway: None,
             effects: Effects::default(),
+            excused_closings: Effects::default(),
+            excused_errors: Effects::default(),
             spare_disks: 0,
             has_lost_data: false,
             wipes: 0,
@@ -210,6 +218,7 @@ impl Fleet {
             ("raft.peer-listen", format!("127.0.0.1:{}", peer_port(port))),
         ];
         settings.extend(self.has(Feature::Tls).then(|| ("tls-port", announced_port.to_string())));
+        settings.extend(self.has(Feature::Forwarding).then(|| ("user", gateway::USER.to_owned())));
         settings.extend(self.plan.settings_of(node));
         let [included, main] = ["raft.conf", "redis.conf"].map(|name| home.join(name));
         let write = || {
@@ -368,6 +377,7 @@ impl Fleet {
     pub fn kill_all(&mut self) {
         self.roster.close();
         self.nodes.iter_mut().for_each(|node| node.server.kill());
+        self.gateway.iter_mut().for_each(Server::kill);
     }
 
     /// Puts what the servers have printed into files of the run's directory.
@@ -376,6 +386,9 @@ impl Fleet {
             // What cannot be kept is missing; the run has failed already.
             let text = format!("losses of its disk: {:?}\n{}", node.losses, node.server.log_text());
             let _ = fs::write(self.directory.join(format!("node-{number}.log")), text);
+        }
+        if let Some(gateway) = &self.gateway {
+            let _ = fs::write(self.directory.join("gateway.log"), gateway.log_text());
         }
     }
 }

@@ -10,7 +10,9 @@ use cluster::damage::raftlog_tool;
 /// When a server has printed the report of a crash, also one that was started again since.
 pub fn find_crashes(fleet: &Fleet) -> Result<()> {
     const CRASHES: [&str; 3] = ["panicked at", "BUG REPORT START", "ASSERTION FAILED"];
-    for (node, text) in fleet.nodes.iter().map(|node| node.server.log_text()).enumerate() {
+    // The gateway counts as the last node.
+    let servers = fleet.nodes.iter().map(|node| &node.server).chain(&fleet.gateway);
+    for (node, text) in servers.map(cluster::Server::log_text).enumerate() {
         if let Some(line) = text.lines().find(|line| CRASHES.iter().any(|mark| line.contains(mark))) {
             return Err(Violation::Crash { node, line: line.to_owned() });
         }

@@ -5,6 +5,7 @@ pub mod changes;
 pub mod logins;
 pub mod logs;
 pub mod observer;
+pub mod patient;
 pub mod replica;
 pub mod restore;
 pub mod settings;

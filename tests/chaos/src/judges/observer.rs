@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::effects::{Counts, EVICTED, FORWARDED, FULL_ROLLBACKS, PARTIAL_ROLLBACKS, ROLLBACKS_COMPARED};
+use crate::effects::{
+    Counts, EVICTED, FORWARDED, FULL_ROLLBACKS, PARTIAL_ROLLBACKS, RECOVERED, ROLLBACKS_COMPARED,
+};
 use crate::roster::Roster;
 use crate::threads::{lock, Worker};
 use crate::violation::Violation;
@@ -68,6 +70,7 @@ impl View {
         self.ids.insert(node, id);
         for (field, effect) in [
             ("raft_proxy_reqs", FORWARDED),
+            ("raft_proxy_recovered_reqs", RECOVERED),
             ("evicted_keys", EVICTED),
             ("raft_partial_rollbacks", PARTIAL_ROLLBACKS),
             ("raft_full_rollbacks", FULL_ROLLBACKS),

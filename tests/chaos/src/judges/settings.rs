@@ -51,6 +51,11 @@ impl Settings {
         }
     }
 
+    /// Whether the changes so far may leave this value.
+    pub fn may_leave(&self, name: &str, value: &str) -> bool {
+        self.0.get(name).is_some_and(|it| it.answered == Some(value) || it.unknown.contains(value))
+    }
+
     /// # Errors
     /// When a node of a converged cluster has another value than these changes leave, or than the first node.
     pub fn judge(&self, fleet: &Fleet, bound: Duration) -> Result<()> {

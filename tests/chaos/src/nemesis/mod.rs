@@ -1,15 +1,17 @@
 //! Does to the servers what the plan says, and takes it back when its time is over.
 
 pub mod damage;
+mod notes;
 mod operator;
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
+use std::thread::{JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
 use redisraft_sim::random::Random;
 
+use crate::chronicle::{Chronicle, Circumstance};
 use crate::client::Client;
 use crate::effects::{Counts, FLIPPED_IN_LOG, FLIPPED_IN_SNAPSHOT, OVERDUE, PAUSES};
 use crate::features::Feature;
@@ -52,6 +54,8 @@ enum Undo {
 struct Active {
     until: Instant,
     undo: Undo,
+    /// It keeps messages from arriving.
+    cuts: bool,
 }
 
 /// Makes a client whose operations are part of the history.
@@ -69,6 +73,9 @@ pub struct Nemesis<'a> {
     bound: Duration,
     /// Administrators' commands, and the clients of slow scripts that write.
     errands: Vec<JoinHandle<Result<()>>>,
+    /// What holds as long as one of them lasts.
+    lasting: Vec<(Circumstance, ThreadId)>,
+    pub chronicle: Chronicle,
     new_client: NewClient,
     /// A restore of all keys that waits for the end of the round.
     whole_restore: Option<Scope>,
@@ -94,6 +101,8 @@ impl<'a> Nemesis<'a> {
             notes,
             bound,
             errands: Vec::new(),
+            lasting: Vec::new(),
+            chronicle: Chronicle::default(),
             new_client,
             whole_restore: None,
             removed: Arc::default(),
@@ -114,7 +123,8 @@ impl<'a> Nemesis<'a> {
                 if let Some(undo) = self.begin(&event.fault)? {
                     *self.done.entry(event.fault.kind()).or_default() += 1;
                     let until = Instant::now() + Duration::from_millis(event.lasts_ms);
-                    self.active.push(Active { until, undo });
+                    let cuts = matches!(event.fault, Fault::Partition(..) | Fault::Tear(_));
+                    self.active.push(Active { until, undo, cuts });
                     events.next();
                 } else if !self.fleet.plan.waits_for_faults {
                     events.next();
@@ -133,6 +143,7 @@ impl<'a> Nemesis<'a> {
     /// # Errors
     /// As [`play`](Self::play).
     pub fn tick(&mut self) -> Result<()> {
+        self.look();
         let now = Instant::now();
         for at in (0..self.active.len()).rev() {
             if self.active[at].until <= now {
@@ -188,7 +199,7 @@ impl<'a> Nemesis<'a> {
     ///
     /// # Errors
     /// When they are not within the bound.
-    pub fn await_service(&mut self, is_served: &dyn Fn() -> bool) -> Result<()> {
+    pub fn await_service(&mut self, is_served: &mut dyn FnMut() -> bool) -> Result<()> {
         let deadline = Instant::now() + self.bound;
         while !is_served() {
             self.tick()?;
@@ -251,6 +262,8 @@ impl<'a> Nemesis<'a> {
             std::thread::sleep(5 * TICK);
         }
         self.fleet.note_convergence();
+        self.notes.note_convergence();
+        self.look();
         Ok(())
     }
 
@@ -372,16 +385,19 @@ impl<'a> Nemesis<'a> {
                 let node = self.resolve(target);
                 let seconds = format!("{:.3}", sleep_ms as f64 / 1000.0);
                 self.errand(node, &["DEBUG", "SLEEP", &seconds], "OK", "sleeps to their end");
+                self.during_errand(Circumstance::StandsStill(node));
                 Some(Undo::Nothing)
             }
             Fault::Script(script_ms) => {
                 let (leader, script) =
                     (self.leader(), cluster::slow_script(cluster::millis(script_ms), "return 1"));
                 self.errand(leader, &["EVAL", &script, "0"], "1", "scripts to their end");
+                self.during_errand(Circumstance::SlowScript);
                 Some(Undo::Nothing)
             }
             Fault::WritingScript(script_ms, moment) => {
                 self.write_slowly(script_ms, moment);
+                self.during_errand(Circumstance::SlowScript);
                 Some(Undo::Nothing)
             }
             Fault::PauseClients(pause_ms, paused) => {
@@ -392,6 +408,7 @@ impl<'a> Nemesis<'a> {
             Fault::Reload | Fault::LoadLog => {
                 let word = if *fault == Fault::Reload { "RELOAD" } else { "LOADAOF" };
                 self.errand(self.leader(), &["DEBUG", word], "OK", "reloads that were made");
+                self.during_errand(Circumstance::Reload);
                 Some(Undo::Nothing)
             }
             Fault::Rotate(target) => {
@@ -414,7 +431,11 @@ impl<'a> Nemesis<'a> {
                 self.whole_restore.replace(scope).is_none().then_some(Undo::Nothing)
             }
             Fault::Restore(scope) => self.operate(move |operator| operator.restore(scope)),
-            Fault::ChangePassword => self.operate(Operator::change_password),
+            Fault::ChangePassword => {
+                let undo = self.operate(Operator::change_password);
+                self.during_errand(Circumstance::PasswordChanges);
+                undo
+            }
             Fault::ChangeSetting => self.operate(Operator::change_setting),
             Fault::SwitchRelease(target) => self.switch_release(target),
         })
@@ -510,7 +531,10 @@ impl<'a> Nemesis<'a> {
         let node = self.resolve(target);
         former_module().filter(|_| !has_io_threads() && self.fleet.nodes[node].id.is_some())?;
         let undo = self.shut_down(node, Ending::Signal)?;
-        self.fleet.nodes[node].starts_former_release ^= true;
+        let is_other = |other: usize| other != node && self.fleet.nodes[other].starts_former_release;
+        let is_needed = self.fleet.plan.stays_mixed && !self.fleet.present().into_iter().any(is_other);
+        let starts_former_release = &mut self.fleet.nodes[node].starts_former_release;
+        *starts_former_release = is_needed || !*starts_former_release;
         Some(undo)
     }
 
@@ -633,6 +657,9 @@ impl<'a> Nemesis<'a> {
         let node = self.resolve(target);
         // The one of elections goes back on no machine, and where leases rest on it, it does not jump either.
         let jump_ms = if self.fleet.has(Feature::Leases) { 0 } else { u32::try_from(offset_ms).unwrap_or(0) };
+        if jump_ms > 0 {
+            self.chronicle.note(Circumstance::StandsStill(node));
+        }
         let control = &self.fleet.nodes[node].control;
         control.set_clock(offset_ms, drift_ppm);
         control.set_steady_clock(jump_ms, drift_ppm);
@@ -641,6 +668,14 @@ impl<'a> Nemesis<'a> {
 
     fn id(&self, node: usize) -> Option<u64> {
         self.observer.view().ids.get(&node).copied()
+    }
+
+    /// What the proxy calls a node.
+    fn name(&self, node: usize) -> Option<u64> {
+        match self.fleet.roster.tls {
+            Some(_) => Some(cluster::peer_port(self.fleet.port(node)).into()),
+            None => self.id(node),
+        }
     }
 
     /// Applies a fault to all that a node says to others and hears from them.
@@ -653,12 +688,8 @@ impl<'a> Nemesis<'a> {
     fn pairs(&self, is_meant: &dyn Fn(usize, usize) -> bool) -> Pairs {
         let nodes = self.fleet.present();
         let all = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
-        let name = |node| match self.fleet.roster.tls {
-            Some(_) => Some(cluster::peer_port(self.fleet.port(node)).into()),
-            None => self.id(node),
-        };
         all.filter(|(from, to)| from != to && is_meant(*from, *to))
-            .filter_map(|(from, to)| Some((name(from)?, name(to)?)))
+            .filter_map(|(from, to)| Some((self.name(from)?, self.name(to)?)))
             .collect()
     }
 

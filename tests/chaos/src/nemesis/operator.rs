@@ -1,5 +1,6 @@
 //! An operator's tasks that take several commands. Each is repeated at any node until it is done.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,6 +27,18 @@ pub struct Notes {
     /// The password of `default` whose change was last answered.
     pub password: Mutex<Option<String>>,
     restoring: Mutex<()>,
+    /// Some node may have [`NO_FORWARDING`].
+    pub stops_forwarding: AtomicBool,
+}
+
+const NO_FORWARDING: (&str, &str) = ("raft.follower-proxy", "no");
+
+impl Notes {
+    /// All nodes have the settings that the changes so far have left.
+    pub fn note_convergence(&self) {
+        let is_off = lock(&self.settings).may_leave(NO_FORWARDING.0, NO_FORWARDING.1);
+        self.stops_forwarding.store(is_off, Ordering::Relaxed);
+    }
 }
 
 pub struct Operator {
@@ -85,6 +98,7 @@ impl Operator {
 
     fn set(&self, name: &'static str, value: &'static str) -> Result<bool> {
         let mut settings = lock(&self.notes.settings);
+        self.notes.stops_forwarding.fetch_or((name, value) == NO_FORWARDING, Ordering::Relaxed);
         self.insist(&mut self.random.clone(), |port, _| {
             let change = self.roster.change(port, &format!("CONFIG SET {name} {value}"));
             settings.note(name, value, change);

@@ -2,6 +2,7 @@
 //! is in `judges/observer.rs`.
 
 mod nodes;
+mod patient;
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;

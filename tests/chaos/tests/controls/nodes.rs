@@ -5,9 +5,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use cluster::{millis, seconds, serial, wait_for, PATIENCE};
+use redisraft_chaos::chronicle::Chronicle;
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::fleet::Fleet;
 use redisraft_chaos::judges::observer::Observer;
+use redisraft_chaos::judges::patient::Patients;
 use redisraft_chaos::judges::replica::Replica;
 use redisraft_chaos::judges::settings::Settings;
 use redisraft_chaos::judges::warden::Users;
@@ -139,5 +141,32 @@ fn nodes_that_differ_and_clients_that_are_not_served_are_found() {
     // The witness now counts as a node that has applied the whole log, and has another dataset.
     nemesis.fleet.plan.features.remove(&Feature::Witness);
     assert_found(nemesis.converge(), "no agreement of all nodes");
-    assert_found(nemesis.await_service(&|| false), "no service");
+    assert_found(nemesis.await_service(&mut || false), "no service");
+}
+
+#[test]
+fn patient_client_that_is_closed_or_gets_a_wrong_reply_is_found() {
+    let _serial = serial(seconds(120));
+    let (fleet, _directory) = formed(1, &[Feature::Forwarding]);
+    let ask = |line: &str| fleet.ask(0, line, PATIENCE).unwrap().text();
+    let verdict = |round: usize, disturb: &dyn Fn(&str)| {
+        let (mut patients, counter) = (Patients::start(&fleet, round), format!("patient:{round}:0:1"));
+        let value = || ask(&format!("GET {counter}"));
+        wait_for("both clients", PATIENCE, || {
+            value() != "(nil)" && ask("CLIENT LIST").contains("name=taker")
+        });
+        disturb(&counter);
+        wait_for("their end", PATIENCE, || patients.dismiss());
+        patients.stop(&fleet, PATIENCE)?.judge(&fleet, &Chronicle::default())
+    };
+    verdict(0, &|_| ()).unwrap();
+    assert_found(verdict(1, &|_| drop(ask("CLIENT KILL TYPE normal"))), "its connection was closed");
+    let repeat_write = |counter: &str| {
+        let list = ask("CLIENT LIST");
+        let writer = list.lines().find(|line| line.contains("name=writer")).unwrap();
+        let id = writer.split(' ').find_map(|word| word.strip_prefix("id=")).unwrap();
+        ask(&format!("INCR {counter}"));
+        wait_for("the writer to leave", PATIENCE, || ask(&format!("CLIENT LIST ID {id}")).is_empty());
+    };
+    assert_found(verdict(2, &repeat_write), "patient client");
 }

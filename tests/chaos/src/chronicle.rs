@@ -1,0 +1,143 @@
+//! When each circumstance of a run held: the faults as the nemesis has made them, and the roles as the servers have logged them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
+use std::time::Instant;
+
+/// Nodes are named by their numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Circumstance {
+    /// It was killed or told to shut down, or its disk has ended it.
+    Down(usize),
+    AskedToGo(usize),
+    /// It is paused or asleep, or its steady clock jumps as after a sleep of its machine.
+    StandsStill(usize),
+    /// What the first says to the second may not arrive.
+    Cut(usize, usize),
+    RunsFormerRelease(usize),
+    SlowScript,
+    Reload,
+    BadDisk,
+    PasswordChanges,
+    ForwardingIsOff,
+    // The rest is from the logs.
+    Leads(usize),
+    HandedOver(usize),
+    HeardOfLeader(usize),
+    Loads(usize),
+}
+
+/// The lines by which a node or its server tells of a snapshot or another dataset.
+const LOADS: [&str; 4] =
+    ["received the snapshot of", "is given the whole dataset", "Loading RDB produced by", "Done loading RDB"];
+
+#[derive(Clone, Copy, Debug)]
+pub struct Span {
+    pub what: Circumstance,
+    pub from: Instant,
+    pub until: Instant,
+}
+
+pub struct Chronicle {
+    started: Instant,
+    looked_at: Instant,
+    pub spans: Vec<Span>,
+    /// What held at the last look, with the position of its span.
+    open: BTreeMap<Circumstance, usize>,
+    /// What has held since the last look, if only for a moment.
+    seen: BTreeSet<Circumstance>,
+    leaders: BTreeSet<usize>,
+    /// For each node, the process at the last look and the bytes of its log that were read.
+    processes: BTreeMap<usize, (Option<i32>, u64)>,
+}
+
+impl Default for Chronicle {
+    fn default() -> Self {
+        let now = Instant::now();
+        Chronicle {
+            started: now,
+            looked_at: now,
+            spans: Vec::new(),
+            open: BTreeMap::new(),
+            seen: BTreeSet::new(),
+            leaders: BTreeSet::new(),
+            processes: BTreeMap::new(),
+        }
+    }
+}
+
+impl Chronicle {
+    /// This holds now, or has held since the last look.
+    pub fn note(&mut self, what: Circumstance) {
+        self.seen.insert(what);
+    }
+
+    /// Notes what has become of a node's process, and what it has logged.
+    pub fn follow(&mut self, node: usize, process: Option<i32>, log: &Path) {
+        let (former, offset) = self.processes.get(&node).copied().unwrap_or((process, 0));
+        let mut bytes = Vec::new();
+        // What cannot be read now is read at the next look.
+        let _ = File::open(log).and_then(|mut file| {
+            file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_to_end(&mut bytes))
+        });
+        bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+        self.processes.insert(node, (process, offset + bytes.len() as u64));
+        String::from_utf8_lossy(&bytes).lines().for_each(|line| self.read(node, line));
+        if process.is_none() || process != former {
+            self.note(Circumstance::Down(node));
+            self.leaders.remove(&node);
+        }
+    }
+
+    fn read(&mut self, node: usize, line: &str) {
+        if line.contains("this node leads (term") {
+            self.leaders.insert(node);
+            self.note(Circumstance::Leads(node));
+        } else if line.contains(" leads (term") || line.contains("this node stands for election") {
+            self.leaders.remove(&node);
+        }
+        if line.contains(" leads (term") {
+            self.note(Circumstance::HeardOfLeader(node));
+        } else if line.contains("leadership was handed over") {
+            self.note(Circumstance::HandedOver(node));
+        } else if LOADS.iter().any(|words| line.contains(words)) {
+            self.note(Circumstance::Loads(node));
+        }
+    }
+
+    /// Ends a look. What was noted counts for the whole time since the last one.
+    pub fn turn_page(&mut self) {
+        let now = Instant::now();
+        let from = std::mem::replace(&mut self.looked_at, now);
+        self.seen.extend(self.leaders.iter().map(|node| Circumstance::Leads(*node)));
+        self.open.values().for_each(|at| self.spans[*at].until = now);
+        self.open.retain(|what, _| self.seen.contains(what));
+        for what in std::mem::take(&mut self.seen) {
+            self.open.entry(what).or_insert_with(|| {
+                self.spans.push(Span { what, from, until: now });
+                self.spans.len() - 1
+            });
+        }
+    }
+
+    /// Whether this span had not ended at the last look.
+    pub fn lasts(&self, span: &Span) -> bool {
+        self.open.get(&span.what).is_some_and(|at| self.spans[*at].from == span.from)
+    }
+
+    /// The seconds since the run began.
+    pub fn seconds(&self, at: Instant) -> f64 {
+        at.saturating_duration_since(self.started).as_secs_f64()
+    }
+}
+
+impl fmt::Display for Chronicle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.spans.iter().try_for_each(|Span { what, from, until }| {
+            writeln!(formatter, "{:>8.2} s to {:>8.2} s: {what:?}", self.seconds(*from), self.seconds(*until))
+        })
+    }
+}

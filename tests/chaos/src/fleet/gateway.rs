@@ -1,0 +1,41 @@
+//! The gateway of a run with forwarding. No fault hits it.
+
+use std::time::Duration;
+
+use super::config::FIRST_PASSWORD;
+use super::{Fleet, INFO_PATIENCE};
+use crate::features::Feature;
+use crate::threads::within;
+use crate::violation::{Result, Violation};
+use cluster::{parse_info, Server, Setup};
+
+/// Its user at the members, whose password never changes. Release 0.3.0 does not know `+raft.tap`.
+pub const USER: &str = "gateway on >of-the-gateway +@all";
+
+impl Fleet {
+    /// # Errors
+    /// When it is not ready within `bound`.
+    pub fn start_gateway(&mut self, bound: Duration) -> Result<()> {
+        let seeds = format!("seeds={}", self.addresses(None).join(","));
+        let words = ["gateway=yes", &seeds, "cluster-user=gateway", "cluster-password=of-the-gateway"];
+        let mut setup = Setup { module: Some(words.map(str::to_owned).into()), ..Setup::with_module() };
+        if self.has(Feature::Password) {
+            setup = setup.server_arguments(&format!("--requirepass {FIRST_PASSWORD}"));
+        }
+        if let Some(tls) = &self.roster.tls {
+            setup.arguments.extend(tls.arguments.clone());
+            setup = setup.module_argument("tls-enabled=yes");
+        }
+        let port = setup.port;
+        self.gateway = Some(Server::spawn(setup));
+        let health = || self.roster.ask(port, "RAFT.HEALTH", INFO_PATIENCE);
+        within(bound, || health().filter(|it| !it.is_error("")).map(drop))
+            .ok_or_else(|| Violation::Setup(format!("the gateway is not ready: {:?}", health())))
+    }
+
+    /// How many replies the gateway has had from the log.
+    pub fn recovered_at_gateway(&self) -> Option<u64> {
+        let info = self.roster.ask(self.gateway.as_ref()?.port(), "INFO raft", INFO_PATIENCE)?;
+        parse_info(&info.text()).get("raft_proxy_recovered_reqs")?.parse().ok()
+    }
+}

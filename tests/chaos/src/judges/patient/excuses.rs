@@ -1,0 +1,155 @@
+//! The bounds of `docs/forwarding.md`: when a patient client may be disconnected or refused. The reason that its node gives for
+//! that excuses nothing.
+
+use std::time::{Duration, Instant};
+
+use crate::chronicle::{Chronicle, Circumstance, Span};
+use crate::session::is_refusal;
+use cluster::Value;
+
+/// The default of `raft.leader-wait-ms`, and the further time of a command in doubt.
+const LEADER_WAIT: Duration = Duration::from_millis(1_500);
+const GRACE: Duration = Duration::from_secs(10);
+/// How long before or after its cause a client may notice something.
+const SLACK: Duration = Duration::from_secs(1);
+/// A leader that steps down logs nothing until it stands for election, or hears of the next one.
+const UNLOGGED: Duration = Duration::from_secs(3);
+/// A cluster that answers no write for so long counts as one without a leader.
+const LULL: Duration = Duration::from_millis(300);
+/// The share of a bound that the run must have seen: clocks drift, and the last replies of a leader come late.
+const SEEN_SHARE: f64 = 0.8;
+const STEP: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Mishap {
+    Closed {
+        in_transaction: bool,
+    },
+    Error(String),
+    /// `EXEC` has answered nil, and nobody had written the key.
+    Nil,
+    /// No reply and no close have come, long after all faults.
+    Silence,
+}
+
+/// Something other than a pause that a client has seen.
+#[derive(Clone, Debug)]
+pub struct Incident {
+    /// `None` stands for the gateway.
+    pub node: Option<usize>,
+    /// The id that its server has for it.
+    pub client: i64,
+    pub request: String,
+    pub mishap: Mishap,
+    /// When it sent the request, or began the transaction.
+    pub since: Instant,
+    pub noticed: Instant,
+}
+
+/// What the run knows.
+pub struct Knowledge<'a> {
+    pub chronicle: &'a Chronicle,
+    /// When writes of patient clients were answered, in order.
+    pub served: &'a [Instant],
+    /// The nodes that were taken out.
+    pub gone: &'a [usize],
+    pub has_maxmemory: bool,
+}
+
+impl Knowledge<'_> {
+    fn spans(&self, what: Circumstance) -> impl Iterator<Item = &Span> {
+        self.chronicle.spans.iter().filter(move |span| span.what == what)
+    }
+
+    fn held(&self, what: Circumstance, from: Instant, until: Instant) -> bool {
+        self.spans(what).any(|span| span.from <= until + SLACK && from <= span.until + SLACK)
+    }
+
+    /// The others take a node for one of the former release until they hear from its next process.
+    fn was_mixed(&self, from: Instant, until: Instant) -> bool {
+        self.chronicle.spans.iter().any(|span| {
+            let Circumstance::RunsFormerRelease(node) = span.what else { return false };
+            let back = self.spans(Circumstance::HeardOfLeader(node)).find(|heard| heard.until >= span.until);
+            span.from <= until && back.is_none_or(|back| from <= back.until + SLACK)
+        })
+    }
+
+    fn was_deposed(&self, node: usize, from: Instant, until: Instant) -> bool {
+        self.spans(Circumstance::Leads(node)).any(|led| {
+            !self.chronicle.lasts(led)
+                && led.from <= until
+                && (from..until + UNLOGGED + SLACK).contains(&(led.until + SLACK))
+                && !self.held(Circumstance::HandedOver(node), led.until, led.until)
+                && !self.held(Circumstance::Down(node), led.until + SLACK, led.until - SLACK)
+        })
+    }
+
+    fn is_leaderless(&self, at: Instant) -> bool {
+        let next = self.served.partition_point(|served| *served < at);
+        let around = next.checked_sub(1).map(|last| self.served[last]).zip(self.served.get(next));
+        around.is_none_or(|(last, next)| *next - last >= LULL)
+    }
+
+    fn is_cut_off(&self, node: usize, at: Instant) -> bool {
+        self.chronicle.spans.iter().any(|span| match span.what {
+            Circumstance::Leads(leader) if (span.from..=span.until).contains(&at) => {
+                [Circumstance::Cut(node, leader), Circumstance::Cut(leader, node)]
+                    .into_iter()
+                    .any(|cut| self.spans(cut).any(|cut| (cut.from..cut.until + SLACK).contains(&at)))
+            }
+            _ => false,
+        })
+    }
+
+    /// For how long the client could not be served while it waited.
+    fn outage(&self, Incident { node, since, noticed, .. }: &Incident) -> Duration {
+        let moments = (0..).map(|step| *since + STEP * step).take_while(|at| at < noticed);
+        let is_out =
+            |at: &Instant| self.is_leaderless(*at) || node.is_some_and(|it| self.is_cut_off(it, *at));
+        moments.filter(is_out).map(|_| STEP).sum()
+    }
+
+    fn of_own_node(&self, node: usize, from: Instant, until: Instant) -> Option<&'static str> {
+        let held = |what| self.held(what, from, until);
+        let is_removed = self.gone.contains(&node) && held(Circumstance::AskedToGo(node));
+        [
+            (is_removed, "its node was removed"),
+            (held(Circumstance::Down(node)), "its node was killed or shut down"),
+            (held(Circumstance::StandsStill(node)), "its node was paused or asleep"),
+            (held(Circumstance::SlowScript) && held(Circumstance::Leads(node)), "its node ran a slow script"),
+            (self.was_deposed(node, from, until), "its node led and was deposed"),
+            (held(Circumstance::Loads(node)), "its node loaded a dataset"),
+        ]
+        .into_iter()
+        .find_map(|(holds, excuse)| holds.then_some(excuse))
+    }
+
+    /// The bound that allows this incident.
+    pub fn excuse(&self, incident: &Incident) -> Option<&'static str> {
+        let (from, until) = (incident.since, incident.noticed);
+        let held = |what| self.held(what, from, until);
+        let mixed = self.was_mixed(from, until).then_some("a member ran the former release");
+        let wait = match &incident.mishap {
+            // A plain server does the same.
+            Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
+            // The gate of release 0.3.0 can forget a client that it has parked.
+            Mishap::Silence => return mixed,
+            Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
+            Mishap::Closed { in_transaction: true } => LEADER_WAIT,
+            Mishap::Error(text) => match text.split(' ').next().unwrap_or_default() {
+                "BUSY" if held(Circumstance::SlowScript) => return Some("the leader ran a slow script"),
+                "MISCONF" if held(Circumstance::BadDisk) => return Some("disks were full or stalled"),
+                "OOM" if self.has_maxmemory => return Some("maxmemory was reached"),
+                "NOSCRIPT" if held(Circumstance::ForwardingIsOff) => LEADER_WAIT,
+                _ if is_refusal(&Value::Error(text.clone())) => LEADER_WAIT,
+                _ => return None,
+            },
+        };
+        let is_out = || self.outage(incident) >= wait.mul_f64(SEEN_SHARE);
+        (incident.node.and_then(|node| self.of_own_node(node, from, until)))
+            .or(held(Circumstance::ForwardingIsOff).then_some("forwarding was turned off"))
+            .or_else(|| is_out().then_some("its node was cut off, or nobody led, for too long"))
+            .or(mixed)
+            .or(held(Circumstance::PasswordChanges).then_some("its password was revoked"))
+    }
+}

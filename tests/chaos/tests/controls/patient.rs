@@ -1,0 +1,68 @@
+//! The excuses of patient clients are narrow, and their jobs are counted exactly.
+
+use std::time::Instant;
+
+use cluster::millis;
+use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
+use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
+use redisraft_chaos::judges::patient::work::Queue;
+use Circumstance::{Cut, Down, HandedOver, Leads, SlowScript};
+
+const CLOSED: Mishap = Mishap::Closed { in_transaction: false };
+
+/// Whether a client of node 0 may see this at 20 s, after a wait of `wait_ms`. The others are served all the time.
+fn is_excused(mishap: Mishap, wait_ms: u64, spans: &[(Circumstance, u64, u64)]) -> bool {
+    let (start, mut chronicle) = (Instant::now(), Chronicle::default());
+    let at = |ms| start + millis(ms);
+    chronicle.spans.extend(spans.iter().map(|&(what, from, until)| Span {
+        what,
+        from: at(from),
+        until: at(until),
+    }));
+    let served: Vec<Instant> = (0..300).map(|step| at(100 * step)).collect();
+    let (since, noticed) = (at(20_000 - wait_ms), at(20_000));
+    let incident = Incident { node: Some(0), client: 1, request: String::new(), mishap, since, noticed };
+    Knowledge { chronicle: &chronicle, served: &served, gone: &[], has_maxmemory: false }
+        .excuse(&incident)
+        .is_some()
+}
+
+#[test]
+fn only_the_fate_of_its_own_node_at_that_time_excuses_a_closing() {
+    assert!(is_excused(CLOSED, 10, &[(Down(0), 19_990, 22_000)]));
+    assert!(!is_excused(CLOSED, 10, &[(Down(0), 10_000, 12_000)]));
+    assert!(!is_excused(CLOSED, 10, &[(Leads(1), 0, 20_000), (Down(1), 19_990, 22_000)]));
+    assert!(is_excused(CLOSED, 10, &[(Leads(0), 0, 20_000)]));
+    assert!(!is_excused(CLOSED, 10, &[(Leads(0), 0, 20_000), (HandedOver(0), 20_000, 20_020)]));
+    assert!(!is_excused(Mishap::Nil, 10, &[(Leads(0), 0, 20_000)]));
+}
+
+#[test]
+fn only_a_long_cut_from_the_leader_excuses_a_refusal_and_a_longer_one_a_closing() {
+    let refused = || Mishap::Error("CLUSTERDOWN No raft leader".into());
+    let cut_from = |node| [(Leads(1), 0, 30_000), (Cut(node, 0), 0, 30_000)];
+    assert!(is_excused(refused(), 1_500, &cut_from(1)));
+    assert!(!is_excused(refused(), 500, &cut_from(1)) && !is_excused(refused(), 1_500, &cut_from(2)));
+    assert!(is_excused(Mishap::Closed { in_transaction: true }, 1_500, &cut_from(1)));
+    assert!(!is_excused(CLOSED, 1_500, &cut_from(1)) && is_excused(CLOSED, 11_500, &cut_from(1)));
+    assert!(!is_excused(Mishap::Error("NOSCRIPT No matching script".into()), 11_500, &cut_from(1)));
+
+    let script = [(Leads(1), 0, 30_000), (SlowScript, 19_000, 21_000)];
+    assert!(is_excused(Mishap::Error("BUSY Redis is busy".into()), 10, &script));
+    assert!(!is_excused(CLOSED, 10, &script));
+}
+
+#[test]
+fn job_that_is_lost_doubled_or_overtaken_is_found() {
+    let is_sound = |taken: &[u64], left: &[u64], is_abandoned| {
+        let (pushed, in_doubt, taken) = (vec![1, 2, 4], vec![3], taken.to_vec());
+        Queue { key: String::new(), pushed, in_doubt, taken, is_abandoned }.fault(left).is_none()
+    };
+    assert!(
+        is_sound(&[1, 2], &[4], false) && is_sound(&[1, 2, 4, 3], &[], false) && is_sound(&[1], &[4], true)
+    );
+    for (taken, left) in [(&[1][..], &[4][..]), (&[1, 2], &[2, 4]), (&[2, 1], &[4]), (&[1, 2, 4, 5], &[])] {
+        assert!(!is_sound(taken, left, false), "{taken:?} {left:?}");
+    }
+    assert!(!is_sound(&[2], &[4], true) && !is_sound(&[1], &[], true));
+}
