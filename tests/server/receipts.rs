@@ -256,6 +256,24 @@ fn busy_clients_notice_nothing_with_io_threads() {
     nobody_notices(&Options { io_threads: Some(3), ..options() }, rounds(), kill_or_hand_over);
 }
 
+/// A receipt that comes a turn after its effects is lost with the leader. Kills meet that moment too rarely for a test.
+#[test]
+fn each_entry_has_the_replies_to_its_writes_with_io_threads() {
+    let mut cluster = Cluster::start_with(&Options { io_threads: Some(3), ..options() });
+    let (leader, node) = (cluster.serving_leader(), cluster.follower());
+    let mut writer = cluster.connect(node);
+    (1..=50).for_each(|count| assert_eq!(writer.run("INCR counted").integer(), count));
+    let segments = std::fs::read_dir(cluster.log_directory(leader)).unwrap();
+    let start = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes[..bytes.len().min(1 << 20)]).into_owned();
+    let log: String =
+        segments.filter_map(|file| std::fs::read(file.unwrap().path()).ok()).map(start).collect();
+    let first_receipts = log.split("counted\r\n").skip(1).map(|rest| rest.split("raft receipts").nth(1));
+    let has_reply = |(receipt, count): &(Option<&str>, i32)| {
+        receipt.is_some_and(|it| it.contains(&format!(" :{count}\r")))
+    };
+    assert_eq!(first_receipts.zip(1..).filter(has_reply).count(), 50);
+}
+
 #[test]
 fn busy_clients_notice_no_connection_that_the_leader_closes() {
     nobody_notices(&options(), 2 * rounds(), |cluster, leader, node| match leader == node {

@@ -49,10 +49,14 @@ const WITH_THREADS: (&str, &str, &str) =
 static HAS_THREADS: AtomicBool = AtomicBool::new(false);
 static IS_REDIS: AtomicBool = AtomicBool::new(false);
 
+pub fn has_threads() -> bool {
+    HAS_THREADS.load(Ordering::Relaxed)
+}
+
 /// Since Redis 8.4 an I/O thread finds the keys of a command. If it calls a module for that, it changes the main thread's
 /// count of nested commands without a lock, and the server fails an assertion. Older versions are treated alike.
 pub fn threads_find_keys() -> bool {
-    HAS_THREADS.load(Ordering::Relaxed) && IS_REDIS.load(Ordering::Relaxed)
+    has_threads() && IS_REDIS.load(Ordering::Relaxed)
 }
 
 /// The settings that the module controls from its load on, even outside a cluster.
@@ -72,7 +76,7 @@ const AS_AT_START: &str =
 pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let listening = LISTENING.get().into_iter().flatten();
     let listening = listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START));
-    let threads = HAS_THREADS.load(Ordering::Relaxed).then_some(WITH_THREADS);
+    let threads = has_threads().then_some(WITH_THREADS);
     OWNED.iter().copied().chain(threads).chain(listening).chain(removed::owned_settings())
 }
 

@@ -5,8 +5,7 @@ use crate::link::{challenge, proven_secret, ForwardedSession, DECLINED, ONLY_FOR
 use crate::model::receipts::BatchName;
 use crate::model::tree::Tree;
 use crate::redis::clients::Serving;
-use crate::redis::config::module_settings;
-use crate::redis::sys::api::blocked::Blocked;
+use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::redis::sys::internals::sender;
@@ -35,12 +34,11 @@ fn offer_receipts(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
     if !sender::is_known() {
         return Ok(ctx.wrong_arity());
     }
-    let done = ask_for_proof(ctx, &state.forwarding.nodes, true)?;
-    // Only the main thread can write replies before the end of its turn. Redis 8 keeps a client there once it was blocked.
-    if output::has_thread(ctx.client_id()) {
-        Blocked::new(ctx).into_iter().for_each(Blocked::release);
+    // Only the main thread can write replies before the end of its turn.
+    if server_settings::has_threads() {
+        output::keep_on_main_thread(ctx.client_id());
     }
-    Ok(done)
+    ask_for_proof(ctx, &state.forwarding.nodes, true)
 }
 
 /// The answer to an errand that needs the leader, if this server cannot run it now.

@@ -48,9 +48,9 @@ pub fn flush(id: u64) {
     Client::find(id).into_iter().for_each(Client::flush);
 }
 
-/// Whether the client belongs to an I/O thread of Redis 8.
-pub fn has_thread(id: u64) -> bool {
-    Client::find(id).is_some_and(Client::has_thread)
+/// Lets [`flush`] work for the client whose command runs, for as long as it is connected.
+pub fn keep_on_main_thread(id: u64) {
+    Client::find(id).into_iter().for_each(Client::keep_on_main_thread);
 }
 
 /// Whether the client has replies that have not left, be they at the gate.

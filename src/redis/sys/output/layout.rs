@@ -373,11 +373,15 @@ impl<'a> Client<'a> {
             .map(c_int::from)
     }
 
-    /// Whether the client goes back to an I/O thread of Redis 8 after its command. Its number follows the connection.
-    pub(super) fn has_thread(self) -> bool {
-        // SAFETY: as for `thread`.
-        matches!(layout().threads, Threads::Loops(..))
-            && unsafe { self.pointer.cast::<u8>().add(24).read() } != 0
+    /// Keeps the calling client from the I/O threads of Redis 8, once its command is over. They get no client with the flag
+    /// `CLIENT_LUA_DEBUG_SYNC`, whose only other effect without `CLIENT_LUA_DEBUG` is that `FLUSHALL SYNC` does not use a
+    /// thread either.
+    pub(super) fn keep_on_main_thread(self) {
+        const LUA_DEBUG_SYNC: u64 = 1 << 26;
+        if matches!(layout().threads, Threads::Loops(..)) {
+            // SAFETY: the main thread has the client during its command, and on such a server the flags follow the id.
+            unsafe { *self.pointer.cast::<u64>().add(1) |= LUA_DEBUG_SYNC };
+        }
     }
 
     /// Runs `work` while no I/O thread uses the client or remembers a place in its output. The caller must not have the
