@@ -12,6 +12,7 @@ use redisraft_sim::random::Random;
 
 use crate::effects::{CHANGES_MIRRORED, CHANGES_REREAD};
 use crate::fleet::{Fleet, INFO_PATIENCE};
+use crate::plan::OTHER_RELEASE;
 use crate::roster::Roster;
 use crate::session::is_refusal;
 use crate::threads::{lock, within, Worker};
@@ -69,15 +70,28 @@ impl Stream {
     }
 }
 
+/// A node that has gone back to release 0.3 shows the receipts in its log (`docs/upgrading.md`).
+fn without_receipts(reply: &Value) -> Value {
+    let Value::Array(parts) = reply else { return reply.clone() };
+    let entry = |entry: &Value| {
+        let is_effect = |command: &&Value| !command.text().starts_with("PING raft ");
+        let effects: Vec<Value> = entry.array()[1].array().iter().filter(is_effect).cloned().collect();
+        (!effects.is_empty()).then(|| Value::Array(vec![entry.array()[0].clone(), Value::Array(effects)]))
+    };
+    Value::Array(vec![parts[0].clone(), Value::Array(parts[1].array().iter().filter_map(entry).collect())])
+}
+
 struct State {
     stream: Stream,
+    has_former_release: bool,
     mirror: Connection,
     violation: Option<Violation>,
 }
 
 impl State {
     fn take(&mut self, asked: u64, reply: &Value) -> Result<u64> {
-        let (next, new) = self.stream.accept(asked, reply)?;
+        let cleaned = self.has_former_release.then(|| without_receipts(reply));
+        let (next, new) = self.stream.accept(asked, cleaned.as_ref().unwrap_or(reply))?;
         let bytes =
             |word: &Value| if let Value::Bulk(bytes) = word { bytes.clone() } else { word.text().into() };
         let select = Value::Array(vec!["SELECT".into(), "0".into()]);
@@ -112,8 +126,11 @@ impl Reader {
         let mirror = Server::start(Setup::plain());
         let mut connection = mirror.connect();
         assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
+        let has_former_release =
+            fleet.plan.rounds.iter().flatten().any(|it| it.fault.kind() == OTHER_RELEASE);
         let state =
-            Arc::new(Mutex::new(State { stream: Stream::from(1), mirror: connection, violation: None }));
+            State { stream: Stream::from(1), has_former_release, mirror: connection, violation: None };
+        let state = Arc::new(Mutex::new(state));
         let (roster, shared, mut random) =
             (fleet.roster.clone(), Arc::clone(&state), Random::new(fleet.plan.seed, 5));
         let _worker = Worker::start(move |goes_on| {
