@@ -28,6 +28,8 @@ pub(super) struct Leader {
     pub no_op: Index,
     /// All other members, and nodes that are about to leave.
     pub peers: BTreeMap<NodeId, Progress>,
+    /// The peers that have not been told that `no_op` is committed.
+    pub untold: Vec<NodeId>,
     pub reads: Reads,
     pub lease: Lease,
     pub transfer: Option<Transfer>,
@@ -52,10 +54,11 @@ pub(super) struct Transfer {
 impl Leader {
     fn new(core: &Core) -> Leader {
         let no_op = core.log.last_index() + 1;
-        let others = core.membership().nodes().filter(|id| *id != core.id());
+        let others: Vec<NodeId> = core.membership().nodes().filter(|id| *id != core.id()).collect();
         Leader {
             no_op,
-            peers: others.map(|id| (id, Progress::new(no_op, core.now_us))).collect(),
+            peers: others.iter().map(|id| (*id, Progress::new(no_op, core.now_us))).collect(),
+            untold: others,
             reads: Reads::default(),
             lease: Lease::default(),
             transfer: None,
@@ -271,6 +274,7 @@ impl Raft {
                 }
             }
         }
+        leader.tell_first_commit(core, outputs);
         leader.advance_reads(core, outputs);
         leader.advance_transfer(core, outputs);
     }

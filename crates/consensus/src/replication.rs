@@ -61,6 +61,22 @@ impl Leader {
         }
     }
 
+    /// Tells each peer that has the no-op of its commit, which makes the log of earlier terms final. A follower's clients may
+    /// wait for that, and so send nothing that would bring the news before the next heartbeat.
+    pub fn tell_first_commit(&mut self, core: &Core, outputs: &mut Vec<Output>) {
+        if self.untold.is_empty() || !self.own_term_committed(core) {
+            return;
+        }
+        let (stamp, no_op) = (self.stamp(core), self.no_op);
+        self.untold.retain(|id| {
+            let Some(peer) = self.peers.get(id) else { return false };
+            if peer.matched >= no_op {
+                append(core, *id, peer.matched.max(core.log.base().index), Vec::new(), stamp, outputs);
+            }
+            peer.matched < no_op
+        });
+    }
+
     /// Once the membership is committed, sends the removed peers a last heartbeat and forgets them.
     pub fn say_goodbye(&mut self, core: &Core, outputs: &mut Vec<Output>) {
         let stamp = self.stamp(core);

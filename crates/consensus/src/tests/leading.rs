@@ -23,6 +23,19 @@ fn a_term_begins_with_a_no_op_sent_to_all() {
     assert!(!bench.raft.own_term_committed());
 }
 
+#[test]
+fn each_peer_is_told_once_that_its_no_op_is_committed() {
+    let mut bench = Bench::new(1, members(&[1, 2, 3, 4, 5], &[]), 0, &[]);
+    bench.elect();
+    let mut told_after = |peer: NodeId| -> Vec<NodeId> {
+        let outputs = bench.acknowledge(peer, 1, 0);
+        let tells = |it: &Message| matches!(it.body, Body::Append { prev, commit: 1, .. } if prev.index == 1);
+        (2..=5).filter(|id| sent(&outputs, *id).iter().any(tells)).collect()
+    };
+    assert_eq!([2, 3, 4, 4].map(&mut told_after).concat(), [2, 3, 4]);
+    assert_eq!(told_after(5), [5]);
+}
+
 /// The links report a dead peer once, which may be before the election.
 #[test]
 fn a_new_leader_remembers_which_peers_are_unreachable() {
