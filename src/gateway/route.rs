@@ -14,7 +14,8 @@ const REST_US: u64 = 30_000_000;
 pub struct Route {
     /// Spreads gateways over the members.
     spread: u64,
-    /// The members that can be tapped and have not failed: the followers, and then the leader.
+    /// The members that can be tapped: the followers, the leader, and then those that are said to have failed. A minority
+    /// says that of the majority.
     members: Vec<String>,
     followers: usize,
     /// When each address has last failed this gateway.
@@ -48,8 +49,8 @@ impl Route {
             list.rotate_left(by as usize);
             list
         };
-        let (followers, leader) = self.members.split_at(self.followers);
-        let all = [turned(followers), leader.to_vec(), turned(seeds)].concat();
+        let (followers, others) = self.members.split_at(self.followers);
+        let all = [turned(followers), others.to_vec(), turned(seeds)].concat();
         self.failed_us.retain(|address, at_us| all.contains(address) && now_us < *at_us + REST_US);
         // A seed that is no suitable member is a last resort, even if it has never failed.
         let is_member = |address: &String| self.members.contains(address);
@@ -79,10 +80,10 @@ impl Route {
     ) -> bool {
         let leader = outline.leader.as_ref().map(|leader| leader.id);
         if is_sound || self.members.is_empty() {
-            let usable = outline.members.iter().filter(|member| member.is_suitable && !member.has_failed);
-            let (leading, following): (Vec<_>, Vec<_>) = usable.partition(|member| Some(member.id) == leader);
-            self.followers = following.len();
-            self.members = following.iter().chain(&leading).map(|member| member.address.clone()).collect();
+            let mut usable: Vec<_> = outline.members.iter().filter(|member| member.is_suitable).collect();
+            usable.sort_by_key(|member| (member.has_failed, Some(member.id) == leader));
+            self.followers = usable.iter().filter(|it| !it.has_failed && Some(it.id) != leader).count();
+            self.members = usable.iter().map(|member| member.address.clone()).collect();
         }
         if !is_sound {
             let is_over = now_us >= *self.unsound_us.get_or_insert(now_us) + patience_us;
@@ -145,6 +146,17 @@ mod tests {
         assert!(stays(&mut route, 1, true, 7) && stays(&mut route, 1, true, REST_US));
         assert_eq!(route.failed_rounds(1), 0);
         assert!(!stays(&mut route, 1, true, REST_US + 5));
+    }
+
+    #[test]
+    fn a_minority_does_not_keep_a_gateway_from_the_members_that_it_takes_for_failed() {
+        let (mut route, mut view) = (Route::new(0), outline(2));
+        view.members[2].has_failed = true;
+        assert!(route.on_answer("2", &view, true, (0, 100)));
+        for (now_us, id, next) in [(100, 2, "1"), (300, 1, "3")] {
+            assert!(stays(&mut route, id, false, now_us) && !stays(&mut route, id, false, now_us + 100));
+            assert_eq!(route.choose(&[], now_us + 100).unwrap(), next);
+        }
     }
 
     #[test]
