@@ -70,12 +70,17 @@ impl Stream {
     }
 }
 
-/// A node that has gone back to release 0.3 shows the receipts in its log (`docs/upgrading.md`).
-fn without_receipts(reply: &Value) -> Value {
+/// A node of release 0.3 shows the receipts in its log, and the spelling that tells why a key was deleted (`docs/upgrading.md`).
+fn as_of_today(reply: &Value) -> Value {
     let Value::Array(parts) = reply else { return reply.clone() };
+    let in_capitals = |command: &Value| {
+        let (name, arguments) = command.array().split_first().expect("a command has a name");
+        Value::Array([&[Value::Bulk(name.text().to_uppercase().into())], arguments].concat())
+    };
     let entry = |entry: &Value| {
         let is_effect = |command: &&Value| !command.text().starts_with("PING raft ");
-        let effects: Vec<Value> = entry.array()[1].array().iter().filter(is_effect).cloned().collect();
+        let effects: Vec<Value> =
+            entry.array()[1].array().iter().filter(is_effect).map(in_capitals).collect();
         (!effects.is_empty()).then(|| Value::Array(vec![entry.array()[0].clone(), Value::Array(effects)]))
     };
     Value::Array(vec![parts[0].clone(), Value::Array(parts[1].array().iter().filter_map(entry).collect())])
@@ -90,7 +95,7 @@ struct State {
 
 impl State {
     fn take(&mut self, asked: u64, reply: &Value) -> Result<u64> {
-        let cleaned = self.has_former_release.then(|| without_receipts(reply));
+        let cleaned = self.has_former_release.then(|| as_of_today(reply));
         let (next, new) = self.stream.accept(asked, cleaned.as_ref().unwrap_or(reply))?;
         let bytes =
             |word: &Value| if let Value::Bulk(bytes) = word { bytes.clone() } else { word.text().into() };

@@ -135,6 +135,9 @@ impl Knowledge<'_> {
             // The gate of release 0.3.0 can forget a client that it has parked.
             Mishap::Silence => return mixed,
             Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
+            Mishap::Closed { in_transaction: true } if held(Circumstance::SlowScript) => {
+                return Some("a slow script made the leader refuse a transaction")
+            }
             Mishap::Closed { in_transaction: true } => LEADER_WAIT,
             Mishap::Error(text) => match text.split(' ').next().unwrap_or_default() {
                 "BUSY" if held(Circumstance::SlowScript) => return Some("the leader ran a slow script"),
