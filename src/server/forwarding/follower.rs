@@ -648,6 +648,7 @@ impl<H: Handles> Follower<H> {
             host.carry_out(Effect::SuspectTransactions);
             for client in self.clients.borrow_mut().values_mut() {
                 if client.pipeline.transaction.is_open() || client.is_parked() {
+                    host.carry_out(Effect::Explain(client.id, Disconnect::Busy));
                     disconnect_later(host, client.id);
                 }
             }
@@ -746,6 +747,7 @@ impl<H: Handles> Follower<H> {
 fn leave_to_busy_server<H: Handles>(host: &mut impl Host<H>, client: &mut Client<H>) {
     client.reserve_parked(host);
     if client.pipeline.transaction.is_open() {
+        host.carry_out(Effect::Explain(client.id, Disconnect::Busy));
         disconnect_later(host, client.id);
     }
 }

@@ -120,6 +120,8 @@ pub enum Disconnect {
     Shutdown,
     #[error("its transaction cannot be continued")]
     Transaction,
+    #[error("this node's server was busy for longer than busy-reply-threshold, and may have refused a part of its transaction")]
+    Busy,
 }
 
 pub struct Pipeline<S> {

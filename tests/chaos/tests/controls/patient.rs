@@ -22,7 +22,7 @@ fn is_excused(mishap: Mishap, wait_ms: u64, spans: &[(Circumstance, u64, u64)]) 
     let served: Vec<Instant> = (0..300).map(|step| at(100 * step)).collect();
     let (since, noticed) = (at(20_000 - wait_ms), at(20_000));
     let incident = Incident { node: Some(0), client: 1, request: String::new(), mishap, since, noticed };
-    Knowledge { chronicle: &chronicle, served: &served, gone: &[], has_maxmemory: false }
+    Knowledge { chronicle: &chronicle, served: &served, gone: &[], has_maxmemory: false, is_soon_busy: false }
         .excuse(&incident)
         .is_some()
 }

@@ -54,6 +54,8 @@ pub struct Knowledge<'a> {
     /// The nodes that were taken out.
     pub gone: &'a [usize],
     pub has_maxmemory: bool,
+    /// `busy-reply-threshold` is so low that any command may exceed it on a loaded machine.
+    pub is_soon_busy: bool,
 }
 
 impl Knowledge<'_> {
@@ -137,6 +139,9 @@ impl Knowledge<'_> {
             Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
             Mishap::Closed { in_transaction: true } if held(Circumstance::SlowScript) => {
                 return Some("a slow script made the leader refuse a transaction")
+            }
+            Mishap::Closed { in_transaction: true } if self.is_soon_busy && incident.node.is_some() => {
+                return Some("its node may have been busy")
             }
             Mishap::Closed { in_transaction: true } => LEADER_WAIT,
             Mishap::Error(text) => match text.split(' ').next().unwrap_or_default() {

@@ -169,8 +169,13 @@ impl Testimony {
             fleet.effects.add(PATIENT_CHANGES, survivors.count() as u64);
         }
         let gone: Vec<usize> = (0..fleet.nodes.len()).filter(|node| fleet.nodes[*node].gone).collect();
-        let knowledge =
-            Knowledge { chronicle, served, gone: &gone, has_maxmemory: fleet.has(Feature::Maxmemory) };
+        let knowledge = Knowledge {
+            chronicle,
+            served,
+            gone: &gone,
+            has_maxmemory: fleet.has(Feature::Maxmemory),
+            is_soon_busy: fleet.plan.tuning.contains(&("busy-reply-threshold", 5)),
+        };
         let mut found = Vec::new();
         for incident in incidents {
             match (knowledge.excuse(incident), &incident.mishap) {
