@@ -46,6 +46,7 @@ timed_checks() {
     check "monitoring" env REDIS_SERVER="$main" scripts/monitoring.sh --short
     check "client libraries" env REDIS_SERVER="$main" REDISRAFT_SO="$module" scripts/clients.sh --short
     check "tests of a client library" env REDIS_SERVER="$main" REDISRAFT_SO="$module" scripts/client-suites.sh redis-py/scripting
+    check "a job queue" env REDIS_SERVER="$main" REDISRAFT_SO="$module" scripts/apps.sh --short
     # Debian has the source of Redis 8.0.
     check "tests of Redis itself" env REDIS_SERVER="$(server_of redis-8.0)" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 \
         scripts/redis-suite.sh unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
@@ -59,7 +60,7 @@ timed_checks() {
 }
 
 # The tests of what the module does differently on each kind of server. scripts/matrix.sh runs all tests on all servers.
-on_each_server=(commands:: failover::killing_the_leader gate:: leaks:: modules:: native:: once:: slots::fences start:: tracking::)
+on_each_server=(commands:: failover::killing_the_leader gate:: leaks:: modules:: native:: once:: receipts:: slots::fences start:: tracking::)
 
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
 idle_checks() {

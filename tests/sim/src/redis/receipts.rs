@@ -135,6 +135,7 @@ impl Server {
                 assert!(!is_late, "client {id} stays in doubt, and nothing is wrong");
             }
             Disconnect::NoReceipts
+            | Disconnect::Busy
             | Disconnect::Repeated
             | Disconnect::Shutdown
             | Disconnect::Transaction => {}
