@@ -70,7 +70,7 @@ fn rewritten(bytes: &[u8]) {
         ["set", "mset", "hpersist", "hincrby", "hsetex", "xadd", "xidmprecord", "script"];
     // The capture has parsed the commands of an entry, and the server has written them.
     let (mut logged, mut payload) = (input::commands(bytes), Vec::new());
-    logged.retain(|words| !words.is_empty() && !(words[0] == b"PING" && words.len() == 2));
+    logged.retain(|words| !(words.is_empty() || words[0] == b"PING" && words.len() == 2));
     logged.iter().for_each(|words| encode_command(&mut payload, words));
     let keeps_the_others = |output: &[u8], skipped_words: usize| {
         let (written, mut again) = (input::commands(output), Vec::new());
