@@ -40,7 +40,8 @@ class Members(Cluster):
         victim.kill()
         self.leader()
         victim.start()
-        self.leader()
+        # It may be asked to lead next.
+        wait_for("a whole cluster", lambda: str(self.leader().info()).count("state=connected") == 2)
 
 
 class SurvivingNode(Members):
