@@ -106,9 +106,11 @@ impl<H: Handles> Follower<H> {
                 }
                 Logged::Term(term) => {
                     self.doubts.borrow_mut().term = (host.receipts().origin(), term);
-                    // A leader that has vanished closes no connection.
-                    let outdated =
-                        clients.values().filter(|client| client.term < term && client.is_sending());
+                    // A leader that has vanished closes no connection. One that lives may yet send a reply that a module
+                    // has delayed, so for that it has the time of any former leader.
+                    let outdated = clients.values().filter(|client| {
+                        client.term < term && client.is_sending() && !client.flight.lacks_reply()
+                    });
                     let mut connections: Vec<u64> = outdated.filter_map(Client::carrier).collect();
                     connections.sort_unstable();
                     for client in connections {

@@ -57,6 +57,16 @@ impl Flight {
         self.split_turn = (!is_over).then_some(turn);
     }
 
+    /// Whether the log counts a command as begun whose reply only its leader can still give.
+    pub fn lacks_reply(&self) -> bool {
+        let mut rest = &self.output[..];
+        let answers = std::iter::from_fn(|| {
+            rest = &rest[ReplyEnd::default().find(rest).ok()??..];
+            Some(())
+        });
+        answers.count().max(self.answered) < self.begun
+    }
+
     /// What the connection would have brought, once the log is final. No command after these replies has had an effect.
     /// `may_write` tells that for each unanswered command of the batch.
     pub fn settle(&mut self, may_write: &[bool]) -> Result<Vec<BatchOutcome>, Disconnect> {

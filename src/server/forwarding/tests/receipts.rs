@@ -138,6 +138,19 @@ fn a_later_term_ends_the_wait_for_a_silent_leader() {
 }
 
 #[test]
+fn a_former_leader_is_awaited_for_a_reply_that_the_log_lacks() {
+    let mut server = Server::after(&["INCR a"]);
+    server.learn(vec![server.receipt(1, 0, ""), Logged::Term(3)]);
+    assert_eq!(server.abandoned, []);
+    server.report(replies(&[":1\r\n"]));
+    assert_eq!((server.output().as_str(), server.is_cut_off), (":1\r\n", false));
+
+    let mut server = Server::after(&["INCR a"]);
+    server.learn(vec![server.receipt(1, 0, ":1\r\n"), Logged::Term(3)]);
+    assert_eq!(server.abandoned, [server.batches[0].client]);
+}
+
+#[test]
 fn a_doubt_that_no_leader_ends_disconnects_the_client_without_an_error() {
     let mut server = Server::after(&["INCR a"]);
     server.leader = None;
