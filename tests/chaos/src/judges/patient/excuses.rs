@@ -58,6 +58,12 @@ pub struct Knowledge<'a> {
     pub is_soon_busy: bool,
 }
 
+/// The code of an error, or of the one for which `EXEC` itself was refused.
+fn cause_of(error: &str) -> &str {
+    let cause = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    cause.split(' ').next().unwrap_or_default()
+}
+
 impl Knowledge<'_> {
     fn spans(&self, what: Circumstance) -> impl Iterator<Item = &Span> {
         self.chronicle.spans.iter().filter(move |span| span.what == what)
@@ -121,6 +127,7 @@ impl Knowledge<'_> {
             (held(Circumstance::SlowScript) && held(Circumstance::Leads(node)), "its node ran a slow script"),
             (self.was_deposed(node, from, until), "its node led and was deposed"),
             (held(Circumstance::Loads(node)), "its node loaded a dataset"),
+            (held(Circumstance::Reload) && held(Circumstance::Leads(node)), "its node was told to reload"),
         ]
         .into_iter()
         .find_map(|(holds, excuse)| holds.then_some(excuse))
@@ -144,7 +151,7 @@ impl Knowledge<'_> {
                 return Some("its node may have been busy")
             }
             Mishap::Closed { in_transaction: true } => LEADER_WAIT,
-            Mishap::Error(text) => match text.split(' ').next().unwrap_or_default() {
+            Mishap::Error(text) => match cause_of(text) {
                 "BUSY" if held(Circumstance::SlowScript) => return Some("the leader ran a slow script"),
                 "MISCONF" if held(Circumstance::BadDisk) => return Some("disks were full or stalled"),
                 "OOM" if self.has_maxmemory => return Some("maxmemory was reached"),
