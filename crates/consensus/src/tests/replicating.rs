@@ -73,7 +73,9 @@ fn a_new_leader_probes_with_its_best_guess_one_message_at_a_time() {
     let mut bench = Bench::new(1, members(&[1, 2, 3], &[]), 1, &[1, 1]);
     assert_eq!(ranges(&bench.elect(), 2), [(3, 3)]);
     assert!(ranges(&bench.give(Input::Propose { bytes: vec![10; 9] }), 2).is_empty());
-    assert_eq!(ranges(&bench.acknowledge(2, 3, 0), 2)[..2], [(4, 5), (6, 7)], "it agrees: the window opens");
+    // The last message has no entries, and tells of the first commit.
+    let expected = [(4, 5), (6, 7), (4, 3)];
+    assert_eq!(ranges(&bench.acknowledge(2, 3, 0), 2), expected, "it agrees: the window opens");
 }
 
 #[test]
