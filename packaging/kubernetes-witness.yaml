@@ -62,7 +62,7 @@ spec:
                 matchLabels: {app: redis-raft}
       containers:
         - name: redis
-          image: redis-raft:0.3.0
+          image: redis-raft:0.4.0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
             - name: POD
@@ -133,7 +133,7 @@ spec:
                 matchLabels: {app: redis-raft}
       containers:
         - name: redis
-          image: redis-raft:0.3.0
+          image: redis-raft:0.4.0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
             - name: POD
