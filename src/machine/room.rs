@@ -3,6 +3,13 @@
 //! The log grows until the snapshot is due. A child then writes the dump into the server's `dir`, and it is moved beside
 //! the log, where the former snapshot still is. Meanwhile the kernel copies each page that the server changes.
 //!
+//! | of | the snapshot needs |
+//! |---|---|
+//! | the log's disk | what the log still grows by, and the dump |
+//! | the disk of `dir`, if that is another | the dump |
+//! | memory, without swap | the page tables and the pages that the child copies; with a log in memory, also log and dump |
+//! | the kernel's `CommitLimit`, with `vm.overcommit_memory 2` | the process's private mappings once more |
+//!
 //! The needs are forecasts from the last snapshot, and only warn: no decision of the node depends on them.
 
 use super::memory::{Bound, Commit, Memory};

@@ -8,6 +8,9 @@
 //! | string, stream, series | follow each other from the start |
 //! | list | follow each other from the head, and then from the tail: a list that grows at one end stands still at the other |
 //! | set, sorted set, hash | name their members. A member that only a follower has changes the length, or takes the place of one |
+//!
+//! Two steps cannot be divided, and can make a slice longer than 2 ms: the server copies a single element of several
+//! megabytes among short ones, and a module measures a long value once.
 
 mod items;
 mod reading;
