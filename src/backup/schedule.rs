@@ -1,7 +1,7 @@
 //! When a backup is due, whose turn it is, and which backups have expired. All of it is pure.
 //!
 //! The schedule needs no memory: it follows from the times of the backups in the directory. So a restart causes no
-//! backup, and nodes that share a directory take one between them.
+//! backup, and nodes that share a directory take one between them. A jump of the clock costs one backup more.
 //!
 //! * K5 The retention removes only backups that an intact later one replaces, and no jump of the clock makes it keep
 //!   fewer than the schedule puts into its time.

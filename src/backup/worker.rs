@@ -3,7 +3,8 @@
 //!
 //! Every decision follows from what the directory holds, so it does not matter who has written that, or whether a
 //! process died in the middle. A node saves entries if the last ones are its own, or if nobody else has saved them in
-//! time. Nodes that share a directory thus keep one copy.
+//! time. Nodes that share a directory thus keep one copy. On a file system that shows the files of other hosts late, they
+//! write some things twice.
 //!
 //! * K6 Nothing is added to or removed from a folder that has other entries than this node's log.
 
