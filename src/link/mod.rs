@@ -9,6 +9,8 @@
 //!                <── feed: committed entries, as if we were its master ──                (elsewhere)
 //! ```
 //!
+//! Two connections for each pair double the sockets, but leave half as many cases to handle.
+//!
 //! **Peers.** Each connection starts with a mutual challenge-response over the cluster secret (`handshake`);
 //! no frame is looked at before. When an established dialled link breaks it is redialled in the same turn: a
 //! killed process refuses on loopback at once, which the consensus core hears of as

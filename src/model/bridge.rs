@@ -1,5 +1,6 @@
 //! The channel between the server's main thread and the raft thread. Each direction has a queue and a wake-up, and
-//! the few numbers that change with every batch are atomics. Neither thread waits for the other, except before a fork.
+//! the few numbers that change with every batch are atomics. A queue wakes its receiver at most once until it is
+//! drained. Neither thread waits for the other, except before a fork and at shutdown.
 
 pub mod backups;
 pub mod changes;
@@ -27,7 +28,7 @@ use std::sync::mpsc::{sync_channel, Receiver, Sender, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a
-/// Raft term.
+/// Raft term: a leader that loses its local stream closes its gate, rebuilds its dataset, and opens again in that term.
 pub type Epoch = u64;
 /// Identifies a request until its [`Answer`] has come.
 pub type Ticket = u64;

@@ -1,12 +1,11 @@
 //! The Redis module itself: the only code that calls the server.
 //!
-//! Its callbacks run on the server's main thread, and none waits for a peer or the raft thread. It decides little: it
-//! gathers facts for `server/`, and carries the verdicts out. Each layer imports only those below it, which
-//! `tests/tidy.rs` checks:
+//! Its callbacks run on the server's main thread. It decides little: it gathers facts for `server/`, and carries the
+//! verdicts out. Each layer imports only those below it, which `tests/tidy.rs` checks:
 //!
 //! | layer | job |
 //! |---|---|
-//! | `load.rs`, `commands.rs`, `event_loop.rs`, `filter/`, `host.rs`, `main_thread.rs` | the entry points; only they name the global state |
+//! | `load.rs`, `commands.rs`, `event_loop.rs`, `filter/`, `host.rs`, `main_thread.rs` | the entry points; only they name the global state, and they hand out its parts |
 //! | `views/` | describes the cluster |
 //! | `admin/` | the administrator's commands |
 //! | `dataset/` | work at one position of the log |
@@ -14,6 +13,12 @@
 //! | `acl.rs` | rights |
 //! | `config/` | settings |
 //! | `sys/` | the server made safe: the only `unsafe` |
+//!
+//! The main thread waits for the raft thread only at shutdown, and before a fork until that is announced. It waits for
+//! another server only while it questions the source of an import (`admin/import.rs`).
+//!
+//! It touches the disk only for rare work. It reads the configuration and `dir` at the start and at `INIT`, reads the
+//! `aclfile`, corrects the files of `ACL SAVE` and `CONFIG REWRITE`, and removes the remains of a dump.
 
 mod acl;
 mod admin;

@@ -11,6 +11,8 @@
 //! real or the simulated server. A step that must wait is retried in the next turn of the event loop, which turns
 //! several times a second even when idle.
 //!
+//! Clients are paused by `CLIENT PAUSE` from the turn after the last mark until the server is a replica.
+//!
 //! Invariants:
 //!
 //! * R1: The server becomes a replica only while no client is blocked, because it would fail each of them with an

@@ -2,6 +2,13 @@
 //!
 //! The clock stands still. A group commits at once unless it is *stalled*, which ends in an election: an entry that is
 //! committed late in the same leadership looks to all others like a request that comes late.
+//!
+//! By default two groups have one election or one broken connection, and three groups have up to three attempts without
+//! a fault. The ignored test gives three groups a fault. Each step of `SEARCH_MORE` raises one more bound, and
+//! multiplies the states, which are compared by a hash of 64 bits. A failure prints the events that lead to it.
+//!
+//! The mutants `moves-*` show that the search and the simulation find defects of the protocol. Three tests here do the
+//! same for a gate that lets replies out early.
 
 use crate::model::{fingerprint, wish, Setup, Shared, Way, World, Write, NAMES};
 use redisraft::groups::call::Action;

@@ -1,4 +1,7 @@
 //! Random runs of the model, with many keys, concurrent moves and a clock. `SEEDS=n` runs so many, from `FIRST=n` on.
+//!
+//! A run has deletions, retries, cancelled moves, purged logs and full targets. After the faults all moves must end,
+//! all groups must agree, and no foreign key may be left. A last move of all slots must succeed.
 
 use crate::model::{fingerprint, order, wish, Setup, Way, World, Write, PAUSE_US};
 use redisraft::groups::call::{text, Action};

@@ -1,5 +1,9 @@
 //! Every write command in the server's table must have the same effect on followers as on the leader: alone, in a
 //! transaction, in a script and in a function. Clients must get the same replies as from a plain server.
+//!
+//! The arguments are drawn from the server's `COMMAND DOCS`, and `SEEDS=10` draws more. The test `ties_patterns..` adds
+//! equal weights, patterns, keys and fields that live a few milliseconds, other encodings on the leader, and a follower
+//! that executes the calls after these times.
 
 #[path = "../effects/arguments.rs"]
 pub mod arguments;

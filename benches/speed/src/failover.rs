@@ -47,8 +47,5 @@ pub fn measure() {
     let column = |module: &Module| [false, true].map(|lease| cell(module, lease)).to_vec();
     let columns: Vec<Vec<String>> = modules().iter().map(column).collect();
     let names: Vec<String> = modules().into_iter().map(|module| module.name).collect();
-    print_table(
-        &names,
-        rows_of(["default settings", "with a lease of 80 ms (0.2.0: an election timeout)"], &columns),
-    );
+    print_table(&names, rows_of(["default settings", "with a lease of 80 ms"], &columns));
 }

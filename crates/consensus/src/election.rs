@@ -5,6 +5,14 @@
 //! into new terms.
 //!
 //! A node whose log lacks entries that it acknowledged (`trust.rs`) takes no part in elections.
+//!
+//! A crashed leader is replaced in milliseconds. Its sockets break, each peer dials again at once, and a refused
+//! connection starts a pre-vote within 10 ms. Only voters that have also lost their link grant it (leader stickiness).
+//!
+//! The election timeout covers a host that falls silent. All followers hear a heartbeat at the same time, so each adds
+//! a random part of up to a tenth. The first one stands, and a node that grants its pre-vote lets it go first. A
+//! refused vote means that two nodes stand, so the candidate tries again within tens of milliseconds. An outstanding
+//! vote is awaited for an election timeout, because the voter must first write it to its disk.
 
 use super::follower::Follower;
 use super::io::Output;

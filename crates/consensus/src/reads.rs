@@ -6,6 +6,9 @@
 //! With one round at a time a read waits half a round trip for its round to begin. So across a distance several are under
 //! way, spread evenly over the round trip. Rounds end in the order of their beginning, and the answer to a later one
 //! also ends all earlier ones.
+//!
+//! A round asks only as many voters as a majority needs, if these have last answered within 1 ms. The others are asked
+//! after 2 ms without an answer. Entries always go to all nodes at once, so that the fastest disks decide.
 
 use super::message::{Index, NodeId};
 use alloc::collections::VecDeque;

@@ -19,6 +19,8 @@
 //! * T2 No peer keeps a node waiting for ever, for its turn or in a fork.
 //! * T3 A fork that may come near the election timeout begins only after the peers were told, and they are told its end.
 //!
+//! The nodes agree on their turns among themselves, because a new leader would not know whose child runs.
+//!
 //! No safety depends on any of this. Peers of an earlier protocol version take no part.
 
 mod pauses;

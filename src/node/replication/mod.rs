@@ -1,4 +1,22 @@
 //! The local server as the driver sees it: its role, the stream that it sends while it leads, and the feed while it follows.
+//!
+//! ```text
+//!             own-term entry committed and applied        NO ONE done
+//!   Following ------------------------------------> Promoting ------> Leading
+//!       ^                                               `--- lost ---.   | leadership lost
+//!       |      last mark read; REPLICAOF feed                        v   v
+//!       `----------------------------------------------------------- Draining
+//! ```
+//!
+//! * Following: the server is `REPLICAOF 127.0.0.1 <feed port>`. See `feed.rs`.
+//! * Promoting: the node leads, an entry of its term is committed, and `RAFT.APPLIED` has named the last entry of the
+//!   log. The server runs `REPLICAOF NO ONE`, the gate opens in the same turn, and the capture continues at exactly
+//!   that offset. A new leader is fed without the usual pause between chunks.
+//! * Draining: the stream is read up to the last mark or the seal. The server keeps its dataset if it asks to continue
+//!   at exactly the next byte, and `rollback/` restores the keys of effects that the log lacks. Where that is not known
+//!   to be safe, the server is given the newest snapshot, or an empty dataset, and the later entries.
+//!
+//! `server/roles.rs` has the main thread's side.
 
 mod batches;
 pub mod capture;

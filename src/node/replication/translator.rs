@@ -1,7 +1,8 @@
 //! Rewrites the commands of the log for the feed.
 //!
 //! * Each command gets the feed token as its first word, and the command filter removes it again. Clients cannot know
-//!   the token, so the filter can tell fed commands from theirs.
+//!   the token, so the filter can tell fed commands from theirs. It is made when the process starts, and never leaves
+//!   it. Running each command inside `RAFT` instead would cost a follower's main thread a further call.
 //! * Consecutive short `SET`s become one `MSET`, which takes the server a third less time. The effect on each key is
 //!   the same: its time to live is removed, and a `set` event is sent.
 //! * `HPERSIST` is preceded by a far-away expiry for its fields. Otherwise a field that has since expired by this

@@ -10,6 +10,9 @@
 //!
 //! The types do not check three rules of the server: `marks::flush_effects` runs only in the callback at the end of a
 //! turn, nothing clears the output of a client that has a `Placeholder`, and no user is deleted during `User::lend`.
+//!
+//! A context or a string is lent only for the callback that has received it. Timers and blocked clients take closures.
+//! A call from one of the module's own threads stops the process (`api/lock.rs`).
 
 pub mod api;
 pub mod callbacks;

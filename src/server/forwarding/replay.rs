@@ -2,6 +2,8 @@
 //!
 //! Each `WATCH` is followed by `RAFT.FORWARD "WATCHED SINCE" <index> <key> ..`. The leader then looks in its log whether one of the keys
 //! has changed since the first `WATCH`, and if so makes `EXEC` answer nil.
+//!
+//! The index is the commit index that the former leader has told this node at that `WATCH`.
 
 use super::pipeline::{encode, words_of, SPOILER};
 use super::transaction::Verb;

@@ -1,4 +1,11 @@
 //! The place in a client's output where the reply to a forwarded command goes.
+//!
+//! Each command leaves a *placeholder* there, and the server continues with the pipeline. It does not write to the
+//! client until the leader's replies have filled them all. A burst (`burst.rs`) shares one placeholder and one lookup
+//! of the user.
+//!
+//! Only a command that may wait for a key blocks its client, so that the server notices a disconnection. Before
+//! `REPLICAOF` such a client is *parked*: unblocked without a reply.
 
 use super::host::{Effect, Handles, Host};
 

@@ -1,4 +1,7 @@
 //! Released bytes on their way from the gate to a socket.
+//!
+//! A thread takes them out of the gate as a *parcel*, and sends that without the lock. Later bytes of the connection
+//! queue after the parcel, and closing its socket waits for it.
 
 use super::Socket;
 use bytes::{Buf, BytesMut};

@@ -12,6 +12,9 @@
 //! A run makes a fresh cluster and plays its rounds. After each all faults are taken back, and within a bound the cluster
 //! must answer, all nodes must hold the same dataset, and the [`judges`] must agree. In the end the backups must rebuild
 //! the dataset, and the logs must be whole and agree.
+//!
+//! The bound is a minute. By then every node must be a sound member, with the leader's whole log and the same `DEBUG
+//! DIGEST`.
 
 pub mod cache;
 pub mod chronicle;

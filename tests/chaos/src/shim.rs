@@ -1,4 +1,6 @@
 //! The shim that makes one process's disk and clock fail: built from `shim/faults.c`, steered through a file.
+//!
+//! On Valkey it works only if the module's path contains `redisraft`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

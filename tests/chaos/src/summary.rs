@@ -1,4 +1,7 @@
 //! What a number of runs has done and met, and whether it proves anything.
+//!
+//! A run of 20 minutes or more fails unless it has had every feature, operation and kind of fault, and a reply from the
+//! log unless it is always mixed. Its second half passes over seeds that add nothing of what is still missing.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,6 +2,17 @@
 //! connections are modelled. A broken promise panics.
 //!
 //! A machine gets a reply as soon as the gate releases it. A slow reply needs no event, as the next request may be slow.
+//!
+//! Raft does not run here: each of two to four groups is a log with a tail that may be lost. A leader executes at once,
+//! a reply waits until the tail before it is committed, and an election keeps any start of the tail. A deposed leader
+//! may still answer reads. A request whose connection breaks may come late, twice or never.
+//!
+//! Each commit is checked. No two groups serve a slot. Its newest owner has each committed write exactly once, and the
+//! records of `RAFT.ONCE`. No group is suspended, or has keys that its map does not account for. A key may expire at
+//! any group that has it, and is gone only when that is announced, once.
+//!
+//! Not modelled: the check of a command's slot, the threads and sockets of `client.rs` and `workers.rs`, fields that
+//! expire, and groups that join or leave. `TAKE`, `FORGET` and `RESUME` have single tests, and are not searched.
 
 mod clients;
 mod group;

@@ -1,6 +1,9 @@
 //! No byte leaves before its commit: commits are stalled, and clients watch their sockets.
 //!
 //! `REDIS_SERVER` chooses the server of all these tests. Without it each test names the servers that it needs.
+//!
+//! The sockets are TCP, a Unix socket and TLS, with and without I/O threads. `tests/other-module/` stands in for
+//! modules that yield, block, and write from timers and threads.
 
 mod bounds;
 mod cases;

@@ -1,4 +1,7 @@
 //! A deposed leader rolls back the keys that it has written in vain, and reloads its dataset only if it must.
+//!
+//! One test draws the commands of `effects.rs` on both sides of a partition, and compares the deposed leader with the
+//! new one. `SEEDS=10` draws more.
 
 use crate::effects::arguments::{Command, Generator, Samples};
 use crate::effects::{commands_of, data_commands, prepare, samples, send_all, DESCRIBE};

@@ -1,5 +1,11 @@
 //! Injects the faults of the seed's plan. The *atlas* limits them to a survivable combination: only a minority of the
 //! disks may damage their data. Every failure of a seed is therefore a defect in the code.
+//!
+//! * Frames are lost, duplicated, late and garbled, and partitions have every shape.
+//! * Writes are lost, torn and misdirected. Syncs fail, bits rot, and disks fill up or hang.
+//! * Processes crash and machines lose power between any two calls. Clocks drift and jump.
+//! * Operators restart, hand over, join, remove and move nodes, truncate a log, or restore a directory.
+//! * One directory or all are copied, and run at new addresses or under the originals' names (`copies.rs`).
 
 use crate::coverage;
 use crate::disk::{Crash, Failure};

@@ -1,7 +1,9 @@
 //! The features of the product that a seed turns on. `plan.rs` draws the faults.
 //!
-//! A seed and its features are written as one word, such as `17:node_roles,leases`. That word keeps its history when a
+//! A seed and its features are written as one word, such as `17:duties,leases`. That word keeps its history when a
 //! feature is added, provided that the new feature has random streams of its own and does nothing while it is off.
+//!
+//! To add a feature, give it a line here and its marks in `coverage.rs`. Any two combine, except those of `EXCLUSIONS`.
 
 use crate::random::Random;
 use std::fmt;

@@ -2,6 +2,9 @@
 //!
 //! The outcomes are as true as the real ones, and no more: a batch that has left is in doubt when its connection breaks,
 //! whether or not it has arrived.
+//!
+//! The feature `habits` has forwarding and its receipts over connections that break, and transactions that are sent
+//! command by command.
 
 use crate::coverage;
 use crate::groups::visitors::Notice;

@@ -1,4 +1,6 @@
 //! The feature `growth`: a log that grows with its snapshot, with bounds so small that a few hundred entries reach them.
+//!
+//! Its index is sparse, and its disk is short of room at times.
 
 use crate::coverage;
 use crate::store::Store;

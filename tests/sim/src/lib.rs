@@ -19,6 +19,34 @@
 //!   bound (`liveness.rs`).
 //! * Each seed draws which features of the product are on (`features.rs`). With `groups` it has several clusters,
 //!   which move slots to each other (`groups/`).
+//!
+//! # Checks
+//!
+//! * The numbered invariants of the core hold after every turn.
+//! * A term has one leader, which holds all committed entries. A committed entry never changes.
+//! * No vote or acknowledgement leaves before the sender's disk holds it (`durable.rs`). No lease lasts into a later
+//!   leadership.
+//! * Each dataset after `RAFT.APPLIED`, and each snapshot, equals a reference that is fed the committed entries.
+//! * Synced data is there after a restart. Each batch is released or failed exactly once.
+//! * The clients' history is linearizable. The requests of a connection are executed at most once, in order, and never
+//!   if the client is told that they were not.
+//! * The seeds of `raft.seeds` found at most one cluster.
+//! * The cluster converges after the faults (`liveness.rs`). The file of each feature has further checks.
+//!
+//! # Not simulated
+//!
+//! * The server itself and the FFI (`tests/server/`), and so the import and the takeover of a live server.
+//! * Sockets and handshakes (`tests/link/`, and the fuzz target `handshake`).
+//! * A rotation of the secret. `src/node/rotation/tests.rs` draws its frames, crashes and leaders.
+//! * Commands that wait for keys, messages at a follower, tracking, and a transaction that a follower aborts.
+//! * The policies `allkeys-*` and `noeviction`, and the files of a pledge.
+//! * A majority of machines that move at once, or one that moves after all its known peers were replaced. They may not
+//!   find each other.
+//! * A copy that a node admits without a majority, or that runs beside nodes of an earlier release.
+//! * A disk that loses the last synced write of a log, or a restored backup whose missing entries other nodes lack too.
+//!   The node cannot detect either, and nothing is promised.
+//! * Whether a removed node learns of its removal when all its known peers are gone.
+//! * What `backups/`, `restores/` and `groups/` list.
 
 pub mod backups;
 pub mod client;

@@ -1,4 +1,8 @@
 //! The second phase: nothing goes wrong any more, and the cluster has to converge and serve within a bound.
+//!
+//! Within 20 simulated seconds there is one leader, every machine that can start votes, all datasets are equal, and a
+//! last read of all keys is answered. By then each client has its replies or a close, and no server has a parked
+//! connection or unsent bytes. That holds at the gate's bounds too, and for clients that stop reading for a while.
 
 use crate::client::Client;
 use crate::network::Host;

@@ -17,7 +17,7 @@ struct Arguments {
     /// Seeds to run, as FIRST..END (END not included). Each draws its features.
     #[arg(long, value_parser = seeds, default_value = "0..200")]
     seeds: std::ops::Range<u64>,
-    /// Turn on exactly these features, such as `node_roles,leases` or `none`. Kept seeds keep their own.
+    /// Turn on exactly these features, such as `duties,leases` or `none`. Kept seeds keep their own.
     #[arg(long, conflicts_with_all = ["with", "without"])]
     features: Option<Features>,
     /// Turn on these features, and draw the others.
@@ -26,7 +26,7 @@ struct Arguments {
     /// Turn off these features, and draw the others.
     #[arg(long, default_value = "none")]
     without: Features,
-    /// Run this seed alone and print all that happens: a number, or one with its features such as `17:node_roles,leases`.
+    /// Run this seed alone and print all that happens: a number, or one with its features such as `17:duties,leases`.
     #[arg(long, conflicts_with = "minutes")]
     replay: Option<String>,
     /// Go on with the seeds behind the range until this time is over.

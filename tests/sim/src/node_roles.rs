@@ -1,4 +1,4 @@
-//! Witnesses, priorities, obstacles and members without a vote: the feature `node_roles`.
+//! Witnesses, priorities, obstacles and members without a vote: the feature `duties`.
 //!
 //! The atlas of faults stays as it is, because the disk of a witness is that of any voter. It counts on the votes of the
 //! founders, so only joiners decline theirs.

@@ -2,7 +2,7 @@
 //!
 //! A log is a directory with `LOCK` (flock), `META` (term, vote, identity) and segments `<sequence>.log`, each with an
 //! index file `<sequence>.idx`. docs/internals/log-format.md has the byte tables, the assumptions about the disk, and
-//! the state that each possible crash leaves. In short:
+//! what a crash leaves. In short:
 //!
 //! * Records are appended to zero-filled or recycled segments and chained by CRC. A batch is one aligned `pwrite` and
 //!   one `fdatasync`. A flag on its first record says that everything before it was already durable.

@@ -1,4 +1,25 @@
 //! Opening a log: lock it, read all of it, judge it, and only then repair what a crash left.
+//!
+//! A start first syncs all segments and META, because their data may be only in the page cache. It drops everything
+//! after the last indexed record from the page cache, since a sync of it may have failed. Then it reads all records in
+//! order. It rewrites both generations of META before it acts on it, because a crash may have left only one copy of the
+//! newest.
+//!
+//! docs/internals/log-format.md has the crashes in the order of writes. These are the others:
+//!
+//! | a crash while | leaves | and the next start |
+//! |---|---|---|
+//! | the directory is made | no META | finds no log; the leftovers are removed when it is made again |
+//! | a segment is made | `*.tmp`, perhaps an index file alone | removes them |
+//! | one is grown for a large entry | a prepared segment that is too long | uses it if it is whole blocks, and else rebuilds it |
+//! | a file of the pool is recycled | its header old or zeros, under its old name; an index file alone | removes the index file; the header is zeroed again when the file is used |
+//! | the torn tail is zeroed | a shorter torn tail, or zeros followed by other bytes | finds it torn again |
+//! | an index is completed | the old one, perhaps a `*.tmp` | completes it again |
+//! | a damaged range is rewritten | old and new sectors | identifies the damage again, or finds the range whole |
+//! | META is rewritten | a good copy of each generation that it had before | rewrites it again |
+//!
+//! A request with a truncation and entries may be kept in part: its parts take effect in order, and none was
+//! acknowledged.
 
 use std::fmt;
 use std::ops::ControlFlow;

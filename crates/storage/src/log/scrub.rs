@@ -1,5 +1,9 @@
 //! The scrubber reads the whole log repeatedly, slowly and bypassing the page cache, to find damage before the data is
 //! needed.
+//!
+//! It reads all segments up to what is durable, with a limit in bytes a second. It uses `O_DIRECT`, or
+//! `POSIX_FADV_DONTNEED` where the file system lacks that. Data that the disk has lost but the page cache still has is
+//! rewritten from there.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

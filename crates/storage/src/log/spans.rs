@@ -1,5 +1,8 @@
 //! The sparse index of a long log. It notes only where each *span* of adjacent entries begins, which takes about 100 bytes
 //! for a megabyte of log. `locate.rs` finds an entry within its span.
+//!
+//! A running node thus knows the places of its newest 65,536 entries, and of one older entry in each 512 KiB. Damage
+//! that cannot be identified also hides the later entries of its span.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -1,4 +1,14 @@
 //! The snapshots of one directory.
+//!
+//! A start reads the newest snapshot whole, and compares it with its checksum. The exception is a sole snapshot beside
+//! a purged, undamaged log. Nothing could replace that one, so it is checked while the server loads it, and until then
+//! the file `snapshot-unread` exists. A start that finds this file reads the snapshot first. So a node with such a
+//! damaged snapshot exits once, and then refuses to start. The checksum is also compared again before the server is
+//! given the last part of any snapshot.
+//!
+//! A damaged snapshot is reported and set aside, the dump first, if an older one is intact and the log goes back to it,
+//! or if the log holds all entries. Otherwise the start is refused. So it is when the log begins after an entry that no
+//! snapshot reaches; `raftlog-tool verify --deep` says the same.
 
 use super::about::{about_name, parse_name, rdb_name, About, Id, Name, DAMAGED};
 use super::dump::DumpCheck;

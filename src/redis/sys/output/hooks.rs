@@ -2,6 +2,12 @@
 //!
 //! They run on the main thread and on I/O threads. Unix sockets go through the functions of TCP. TLS is held below its
 //! encryption (`tls.rs`), so the gate deals only with descriptors and bytes, and any thread can send for all.
+//!
+//! Bytes that come too early are copied and reported as written, so the server goes on reading and executing.
+//!
+//! At its bounds the gate *shuts* a connection: reads and writes fail with `EAGAIN`, and the socket leaves the event
+//! loop if the server would otherwise spin on it. A forwarding node shuts a client in the same way while its output has
+//! placeholders.
 
 use super::layout::{layout, Client, Connection, SetHandler, Table};
 use super::{guests, tls, with_gate, Offer};

@@ -2,6 +2,9 @@
 //!
 //! The C library runs the handlers that were registered last first, so the allocator has not taken its locks yet, and
 //! the raft thread can work while the forking thread waits.
+//!
+//! A handler of `pthread_atfork` excuses only the fork itself, however late a follower's server reaches the command for
+//! it.
 
 use crate::model::bridge::{Bridge, ToNode};
 use crate::model::clock;

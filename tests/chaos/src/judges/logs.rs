@@ -1,4 +1,7 @@
 //! What the nodes leave behind when they are killed: their logs, and what their servers have printed.
+//!
+//! No server may have crashed, and all logs must pass `raftlog-tool verify` and `diff`. Only a flipped bit in a record
+//! that is no longer needed may remain.
 
 use std::path::Path;
 

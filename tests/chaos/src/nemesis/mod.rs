@@ -1,4 +1,16 @@
 //! Does to the servers what the plan says, and takes it back when its time is over.
+//!
+//! | faults of | are |
+//! |---|---|
+//! | processes | `kill -9`, SIGSTOP, shutdowns, slow scripts, `CLIENT PAUSE`, `DEBUG SLEEP`, `RELOAD` and `LOADAOF`, a cut local link |
+//! | the network | a proxy between the peers cuts, stalls, delays, tears and flaps links |
+//! | disks and clocks | the shim makes syncs and writes fail or hang, fills the disk and moves the clocks |
+//! | stored data | a wiped disk, or a flipped bit in a segment, an index file, META or a snapshot; on a minority of the voters in each round |
+//! | operators | transfers, joins, removals, snapshots, rotations of the secret, changes of passwords, users and shared settings, and `RAFT.RESTORE`. One of all keys waits until only the cache writes |
+//! | releases | a restart with the module of the last release, and back; not with I/O threads |
+//!
+//! A wiped node must replace itself if its features allow that. Otherwise the run does what the manual asks of an
+//! operator. It also replaces a node that refuses to start with its damaged snapshot.
 
 pub mod damage;
 mod notes;

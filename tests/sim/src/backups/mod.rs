@@ -2,6 +2,8 @@
 //!
 //! The directories are small, get full, fail, lose power, and have their files damaged or removed. None of that may
 //! concern the cluster, so the atlas does not count it. `judge.rs` has the checks.
+//!
+//! Not simulated: merges of files of entries, and mounts.
 
 mod judge;
 mod thread;

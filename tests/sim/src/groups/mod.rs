@@ -9,6 +9,17 @@
 //! * Real code, beside that of each cluster: the check of a command's slot, the map, the steps, the mover, the envoy, and
 //!   the node's answers to `RAFT.CHANGES`.
 //! * Models: the threads (`desk.rs`), their connections (`line.rs`), and the administrator's orders.
+//!
+//! The clusters become groups under their clients, and then move ranges of slots back and forth. Some moves are
+//! cancelled. Each bundle of keys lies in database 0 under one hash tag. Each cluster has the faults of other seeds,
+//! except damage to stored data and removals, and those of `strikes.rs`.
+//!
+//! The history of each bundle must be linearizable across the groups. After the faults each slot has one owner, and no
+//! group has a foreign key. A run of 100 seeds or more must reach each mark of `OF_GROUPS`, and move keys as often as
+//! it has seeds.
+//!
+//! Not simulated: `RAFT.ONCE`, flushes, full targets, messages and users between groups, groups that leave or are
+//! restored, and a transaction that watches another slot than it writes. `tests/groups/` has the first three.
 
 mod clients;
 mod desk;

@@ -1,4 +1,6 @@
 //! Faults that are aimed at the steps of a move. They hit either leader before the step is committed, or just after.
+//!
+//! A leader is killed, cut off, paused or replaced at `FENCE` and `OWN`, and more rarely during the copy.
 
 use super::desk::Job;
 use super::links::Caller;

@@ -4,6 +4,8 @@
 //! exact offsets. As a replica it applies whole commands, resumes a cut link at the next byte, and becomes a master
 //! at that offset under a new id. The order of a turn and the dumps follow `src/redis/`. All decisions on commands,
 //! replies and roles are the real ones of `src/server/`.
+//!
+//! Each server yields in the middle of commands, and expires keys after its batch is closed.
 
 mod calls;
 mod commands;

@@ -3,6 +3,8 @@
 //! The clients' keys are independent of each other. So a leader also writes keys of its own, as a module's timer might: it moves
 //! elements between queues, and copies, renames and moves counters. Rarely it writes what a rollback must not restore by itself.
 //! The judge compares the dataset at the `RAFT.APPLIED` that ends each rollback.
+//!
+//! Without the feature `rollbacks` each rollback is a reload.
 
 use super::commands::Master;
 use super::dataset::{Dataset, DUMP_FOOTER, LIST_DB, TEXT_DB};

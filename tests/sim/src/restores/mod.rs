@@ -2,6 +2,13 @@
 //!
 //! `platform.rs` and `lines.rs` give that code its threads, connections and second server. Its own files are real ones,
 //! in a temporary directory. `judge.rs` has the checks.
+//!
+//! Administrators return to entries and times, and undo that: all keys or those of a pattern, by a transaction or a
+//! swap, from the log or the backups. Some orders overlap, and some wait for a follower that lags. Either node may
+//! crash.
+//!
+//! Not simulated: `BEFORE-FLUSH`, `BACKUP`, restores in groups, functions, rights, clients that write to a spare
+//! database, and faults of the disk that holds the undo.
 
 mod eras;
 mod judge;

@@ -3,6 +3,9 @@
 //! Recovery reads a log through mappings, which saves a copy and lets the page cache read ahead. Touching an unreadable
 //! page would end the process with SIGBUS. So the pages are requested first with `MADV_POPULATE_READ`, which returns an
 //! error instead.
+//!
+//! A signal remains possible in the microseconds between the request and the access: if another program shortens the
+//! segment then, or a page is evicted and cannot be read again.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -18,8 +21,7 @@ impl Mapping {
     pub fn of(file: &File) -> io::Result<Mapping> {
         // SAFETY: a mapping is sound as long as the file does not shrink below it and its bytes do not change while
         // somebody relies on them. Only a log that is locked is mapped, while it is opened: nothing writes to it and
-        // this program never shortens a segment. What somebody else may do meanwhile is said in docs/internals/log-format.md,
-        // "Limitations".
+        // this program never shortens a segment. What somebody else may do meanwhile is said at the top of this file.
         let map = unsafe { Mmap::map(file)? };
         Ok(Mapping(map))
     }

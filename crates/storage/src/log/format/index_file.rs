@@ -11,6 +11,9 @@
 //!
 //! A frame lists adjacent records of one type and term with consecutive indexes. Its crc covers the segment's salt and
 //! the rest of the frame. After a damaged frame, the next one is found by trying every multiple of 4.
+//!
+//! Damage to this file is noticed only at a start, and until then that of a sealed segment is no evidence. It does not
+//! count as damage of the log.
 
 use std::path::Path;
 

@@ -8,6 +8,22 @@
 //!
 //! A replacement is accepted only if it has that crc. Nothing is guessed: if a record cannot be identified with
 //! certainty, the log is refused.
+//!
+//! | damaged | is known by | and becomes |
+//! |---|---|---|
+//! | header or padding of an entry whose payload is whole; a no-op, a truncation, a seal | the crc in the index file, or the next record's `prev_crc`: the header that makes it right is the one | rewritten |
+//! | a mark | the next record's crc; the generation is found by trying those since the mark before it | rewritten |
+//! | a membership, or its copy | the other one, and the crc | rewritten |
+//! | the header of a segment | the salt: the index file, or what is left of the header, confirmed by the first record. The rest: META, the length of the file, the segment before, the first record | rewritten |
+//! | the payload of an entry | the index file | a hole |
+//! | the same, and the index file too | what is left of its header. The next record must confirm its crc, the one before its `prev_crc` and index, both its term (after a truncation the next one alone), and the gap its length up to padding | a hole |
+//!
+//! The chain continues after a damaged record with the crc that its identity gives, so all later records are checked as
+//! strictly as before. A record is rewritten only after the whole log was read and found good or identified. Each is
+//! reported in one line.
+//!
+//! A payload that is lost with its frame and its own header is not identified, even if its neighbours show which entry
+//! is missing: something else may have stood in the gap beside it.
 
 use std::fmt;
 use std::ops::RangeInclusive;

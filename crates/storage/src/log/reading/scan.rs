@@ -1,4 +1,8 @@
 //! Walking the records of one segment, and finding them without their neighbours.
+//!
+//! A search hashes at most 16 times the length of the file on false candidates. So a payload that was made to look like
+//! the headers of long records could hide a long record from it. That matters only if this record is the one evidence
+//! for damage.
 
 use super::window::Window;
 use crate::log::error::LogError;

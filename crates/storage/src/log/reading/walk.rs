@@ -1,4 +1,7 @@
 //! Walks the records of one segment, and judges whether they end clean, torn or damaged.
+//!
+//! In a recycled segment a batch of which no whole record has reached the disk looks like stale bytes, so the log is
+//! called clean instead of torn. Such a batch was never acknowledged.
 
 use super::identify::{Chain, Evidence, Piece, Rewrite};
 use super::reader::{OpenSegment, ReadRecord, Reader, ScanEnd, SegmentEnd, Torn, Visitor};

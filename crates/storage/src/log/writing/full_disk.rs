@@ -7,6 +7,13 @@
 //!
 //! A sync is never repeated by itself, because the kernel may show the pages of a failed one as written. A step waits
 //! here only if each attempt writes again every byte that its sync is to make durable.
+//!
+//! So a batch, META or a repair is written again from memory. A sync of bytes that have left the memory is final even
+//! here.
+//!
+//! A purge does not wait with a batch, because the log itself may have filled the disk. The purged entries were durable
+//! before the batch was begun. Where blocks are copied on write the purge waits too, as it writes META: something other
+//! than the log must free the first blocks.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::Arc;

@@ -1,4 +1,11 @@
 //! The holes of an open log, shared by the raft thread, the sync thread and the scrubber.
+//!
+//! A peer's copy of the entry is taken only if index, term, kind, length and payload give the crc of the lost record.
+//! The entry can then be read at once, and the hole is gone when it is durable in its place.
+//!
+//! A truncation or a purge ends a hole too. A start whose newest snapshot holds the entry purges through the hole. So
+//! does a running node that has made a snapshot, or has received one because no node had the entry any more. Records
+//! before the base may stay damaged, and are skipped.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,15 @@
 //! The bounds of `docs/forwarding.md`: when a patient client may be disconnected or refused. The reason that its node gives for
 //! that excuses nothing.
+//!
+//! The run must have seen one of these itself:
+//!
+//! | a client sees | only if |
+//! |---|---|
+//! | a closed connection, or a refusal | its node was down, removed, paused or asleep, ran a slow script, was deposed without a hand-over, or loaded a dataset |
+//! | | it was cut off from the leader, or nobody was served, for `raft.leader-wait-ms`; for a closing outside a transaction, 10 s longer |
+//! | | a member ran the former release, the password was being changed, or forwarding was turned off |
+//! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
+//! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys |
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,7 @@
 //! What patient clients do. A writer has a counter of its own, and pushes numbered jobs for one taker.
+//!
+//! They use pipelines, `EVALSHA`, `MULTI`, `WATCH` and `BLPOP` on keys of their own. A connection is judged once it has
+//! been served. A job may be lost only with the connection of its taker.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
