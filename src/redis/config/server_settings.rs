@@ -59,7 +59,8 @@ pub fn threads_find_keys() -> bool {
     has_threads() && IS_REDIS.load(Ordering::Relaxed)
 }
 
-/// The settings that the module controls from its load on, even outside a cluster.
+/// The settings that the module controls from its load on, even outside a cluster. The memory test would also keep a
+/// crashed server alive for seconds.
 const OWNED_FROM_LOAD: &[(&str, &str, &str)] = &[(
     "crash-memcheck-enabled",
     "no",

@@ -65,7 +65,7 @@ pub enum Fact {
     ShowsSenders,
     /// The server is in no cluster, and is a plain replica of another one.
     IsImporting,
-    /// A user's `CLIENT PAUSE` is in force, so the server may postpone the command.
+    /// A user's `CLIENT PAUSE` is in force, so the server may postpone the command until this node no longer leads.
     IsPaused,
     /// The command arrives in the middle of another one. The server refuses it, or postpones it.
     IsBusy,
