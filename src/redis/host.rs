@@ -81,6 +81,10 @@ impl roles::Host for Host<'_> {
             || state.serving.transactions.delay_hand_over(ctx, &state.serving.clients, attempt)
     }
 
+    fn would_strand_commands(&self) -> bool {
+        self.state.serving.pause.has_commands() && api::is_paused() && module_settings::current().forwards()
+    }
+
     fn newest_client(&mut self) -> u64 {
         client_list::newest(self.ctx)
     }

@@ -47,6 +47,8 @@ pub trait Host {
     /// Whether this hand-over waits for the workers of queues, for open transactions, or for other modules whose effects
     /// must reach the stream. No such wait lasts long.
     fn others_work(&mut self, attempt: u64) -> bool;
+    /// Whether this node forwards, and a user's pause has postponed commands that only this server can execute.
+    fn would_strand_commands(&self) -> bool;
     fn newest_client(&mut self) -> u64;
 
     /// Whether the server is loading a dump, as it does at startup. It cannot change its role meanwhile.
@@ -305,6 +307,11 @@ impl Roles {
         if host.others_work(attempt) {
             return;
         }
+        if host.would_strand_commands() {
+            // The hand-over ends the pause anyway.
+            self.resume_clients(host);
+            return host.turn_again();
+        }
         if host.are_waking() || !host.seal() {
             return host.turn_again();
         }
@@ -354,6 +361,7 @@ mod tests {
         is_sealed: bool,
         waiting: usize,
         waking: usize,
+        postponed: usize,
     }
 
     impl Host for Server {
@@ -363,7 +371,9 @@ mod tests {
         fn tell_raft(&mut self, _: ToNode) {}
         fn turn_again(&mut self) {}
         fn pause_clients(&mut self, _: u64) {}
-        fn resume_clients(&mut self) {}
+        fn resume_clients(&mut self) {
+            self.waking += std::mem::take(&mut self.postponed);
+        }
         fn wake_waiters(&mut self) {
             self.waking += std::mem::take(&mut self.waiting);
         }
@@ -380,6 +390,9 @@ mod tests {
         fn give_up_administrators(&mut self) {}
         fn others_work(&mut self, _: u64) -> bool {
             false
+        }
+        fn would_strand_commands(&self) -> bool {
+            self.postponed > 0
         }
         fn newest_client(&mut self) -> u64 {
             0
@@ -426,6 +439,18 @@ mod tests {
         roles.seal(&mut server, 1);
         roles.unseal(&mut server);
         assert_eq!((server.waking, roles.due_hand_over()), (1, None));
+    }
+
+    #[test]
+    fn postponed_commands_that_cannot_be_forwarded_run_before_the_seal() {
+        let (roles, mut server) =
+            (Roles::default(), Server { leads: true, postponed: 1, ..Server::default() });
+        roles.seal(&mut server, 1);
+        (0..2).for_each(|_| roles.begin_turn(&mut server));
+        assert_eq!((server.postponed, server.is_sealed), (0, false));
+        server.waking = 0;
+        roles.begin_turn(&mut server);
+        assert!(server.is_sealed);
     }
 
     /// The server reruns the commands of woken clients even while it is paused (R3).

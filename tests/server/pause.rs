@@ -147,6 +147,19 @@ fn a_hand_over_ends_the_pause_and_executes_nothing_that_it_has_postponed() {
 }
 
 #[test]
+fn with_forwarding_a_hand_over_ends_the_pause_and_each_postponed_command_is_answered() {
+    let _serial = serial(seconds(120));
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let (cluster, leader, mut administrator) = start(&["follower-proxy=yes", "leader-wait-ms=30000"]);
+    let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
+    assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
+    for (client, (form, expected)) in clients.iter_mut().zip(WRITES) {
+        assert_eq!(client.receive().expect("a reply").text(), expected, "{form:?}");
+    }
+    assert_eq!(administrator.run("MGET a b c d e").text(), "1 1 1 1 1");
+}
+
+#[test]
 fn a_client_that_is_woken_as_a_pause_begins_is_served_after_it() {
     let _serial = serial(seconds(120));
     require!(server_name() != "redis-7.0", "CLIENT PAUSE");

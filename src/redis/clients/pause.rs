@@ -2,7 +2,7 @@
 //!
 //! A write that arrives during a pause is wrapped, and is decided anew when the pause ends. Reads, scripts and `EXEC` stay native,
 //! because a pause of writes may let them run: `server/pause.rs` keeps track of them. The pause ends with the leadership, and with
-//! any hand-over that has sealed the gate.
+//! any hand-over that has sealed the gate. A node that forwards ends it just before the seal, so that those commands are answered.
 
 use crate::model::bridge::Bridge;
 use crate::redis::clients::gate::Gate;

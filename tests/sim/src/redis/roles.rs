@@ -132,6 +132,10 @@ impl roles::Host for Host<'_, '_> {
         false
     }
 
+    fn would_strand_commands(&self) -> bool {
+        false // no user pauses clients here
+    }
+
     fn newest_client(&mut self) -> u64 {
         0 // nobody is sent on here
     }
