@@ -2,6 +2,9 @@
 //!
 //! The log is final for a batch once an entry of a later term is committed. While the leader stays, it is asked to close the
 //! connection, and logs that.
+//!
+//! A command that has waited for a key since before the last member's upgrade would have no receipt. The leader is asked to
+//! *recall* such commands: it sends them back, and they come again with a tag.
 
 use super::client::Client;
 use super::flight::Doubt;
@@ -23,7 +26,9 @@ const GRACE: Duration = Duration::from_secs(10);
 const CLOSING_PERIOD: Duration = Duration::from_millis(100);
 /// A command may be the reason why the leader closes its connection, as by the limit of its buffers.
 const MAX_LOSSES: u32 = 3;
-/// The borrower of the connection that carries the closings. No client has this id.
+/// A command may be on its way during a recall, so that is repeated.
+const RECALLS: u8 = 20;
+/// The borrower of the connection that carries the closings and recalls. No client has this id.
 const THIS_NODE: u64 = 0;
 
 #[derive(Default)]
@@ -34,6 +39,8 @@ pub(super) struct Doubts {
     term: (u64, Term),
     closing: Option<Closing>,
     next_closing_at: Duration,
+    /// How many more recalls may be asked for.
+    recalls: u8,
 }
 
 /// The batch of closings that is under way.
@@ -46,6 +53,11 @@ struct Closing {
 impl Doubts {
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
+    }
+
+    /// A command that may wait for a key was sent without a tag.
+    pub fn note_untagged_wait(&mut self) {
+        self.recalls = RECALLS;
     }
 
     fn is_final<H: Handles>(&self, client: &Client<H>) -> bool {
@@ -123,7 +135,7 @@ impl<H: Handles> Follower<H> {
 
     /// Ends the doubts for which the log is final or the time is over, and asks the leader about the others.
     pub(super) fn settle_doubts(&self, host: &mut impl Host<H>) {
-        if self.doubts.borrow().is_empty() {
+        if self.doubts.borrow().is_empty() && self.doubts.borrow().recalls == 0 {
             return;
         }
         let (now, ids) = (host.now(), std::mem::take(&mut self.doubts.borrow_mut().clients));
@@ -170,7 +182,12 @@ impl<H: Handles> Follower<H> {
                 flight.name?.to_string().as_bytes(),
             ]))
         };
-        let commands: Vec<Bytes> = doubts.clients.iter().filter_map(closing).collect();
+        let mut commands: Vec<Bytes> = doubts.clients.iter().filter_map(closing).collect();
+        if doubts.recalls > 0 && status.leader_gives_receipts {
+            let is_untagged = |client: &Client<H>| client.flight.name.is_none() && client.pipeline.may_wait();
+            doubts.recalls = if clients.values().any(is_untagged) { doubts.recalls - 1 } else { 0 };
+            commands.extend((doubts.recalls > 0).then(|| encode(&[b"RAFT.FORWARD", b"RECALL"])));
+        }
         let forwarded_session = ForwardedSession::publisher();
         let lend =
             || self.pool.borrow_mut().lend(THIS_NODE, &Rc::new(forwarded_session.clone()), node, false, now);

@@ -441,6 +441,8 @@ impl<H: Handles> Follower<H> {
         let tag = client.flight.name.map(|name| Tag { name, term, writes }.encode());
         if tag.is_some() {
             host.receipts().set_awaited(true);
+        } else if client.pipeline.may_wait() {
+            self.doubts.borrow_mut().note_untagged_wait();
         }
         let batch = Forward {
             client: connection,

@@ -228,6 +228,13 @@ impl Nodes {
         self.due.borrow_mut().closed.push(batch);
     }
 
+    /// `RAFT.FORWARD RECALL`, for a client that waits for a key. Returns whether its wait must end, with a redirection.
+    pub fn recall(&self, client: u64) -> bool {
+        let mut connections = self.connections.borrow_mut();
+        let found = connections.get_mut(&client).filter(|found| found.is_pipelined && found.issuer.is_none());
+        found.map(|connection| connection.is_fenced = true).is_some()
+    }
+
     /// Takes the replies that the receipts of this turn will need. To be called before a command that closes clients.
     pub fn collect<H: Handles>(&self, host: &mut impl Host<H>) {
         let mut connections = self.connections.borrow_mut();

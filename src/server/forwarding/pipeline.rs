@@ -120,7 +120,7 @@ pub enum Disconnect {
     Shutdown,
     #[error("its transaction cannot be continued")]
     Transaction,
-    #[error("this node's server was busy for longer than busy-reply-threshold, and may have refused a part of its transaction")]
+    #[error("this node's server was busy for longer than busy-reply-threshold, and may have taken a part of its transaction")]
     Busy,
 }
 
@@ -169,6 +169,11 @@ impl<S> Pipeline<S> {
     /// For each unanswered command of the batch under way, whether it may write.
     pub fn sent_writes(&self) -> impl DoubleEndedIterator<Item = bool> + ExactSizeIterator + '_ {
         self.commands.range(..self.sent).map(|command| command.may_write)
+    }
+
+    /// Whether a command of the batch under way may wait for a key.
+    pub fn may_wait(&self) -> bool {
+        self.commands.range(..self.sent).any(|command| command.verb == Verb::Block)
     }
 
     pub fn unanswered(&self) -> usize {

@@ -176,3 +176,35 @@ fn the_periodic_comparison_forks_until_the_last_node_is_upgraded() {
     wait_for_agreement(&cluster, 1);
     assert_eq!(counters(&cluster, 1), before);
 }
+
+#[test]
+fn a_worker_that_waits_through_the_upgrade_gets_its_job_from_the_log() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_with(&Options { proxied: true, ..former(3, &["follower-proxy=yes"]) });
+    (0..2).for_each(|node| upgrade(&mut cluster, node, false));
+    cluster.wait_converged();
+    cluster.transfer(0);
+    let mut worker = cluster.connect(1);
+    worker.send(&["BLPOP", "jobs", "0"]).expect("sent");
+    cluster.wait_blocked(0, 1);
+    let waiting = |cluster: &Cluster| {
+        let clients = order(cluster, 0, "CLIENT LIST");
+        clients
+            .lines()
+            .find(|line| line.contains(" flags=b"))
+            .map(|line| line.split(' ').next().map(String::from))
+    };
+    let before = waiting(&cluster);
+    upgrade(&mut cluster, 2, false);
+    wait_for("the command to be sent again", seconds(30), || {
+        waiting(&cluster).is_some_and(|it| Some(it) != before)
+    });
+    cluster.wait_converged();
+    cluster.stall_commits(&cluster.ids(), 0);
+    let (mut producer, last) = (cluster.connect(0), cluster.number(0, "raft_current_index"));
+    producer.send(&["RPUSH", "jobs", "job"]).expect("sent");
+    wait_for("the entry of the pop", PATIENCE, || cluster.number(1, "raft_current_index") > last);
+    cluster.kill(0);
+    assert_eq!(worker.receive().expect("a reply").text(), "jobs job");
+    assert_eq!(cluster.number(1, "raft_proxy_recovered_reqs"), 1);
+}

@@ -4,7 +4,7 @@
 use crate::link::{challenge, proven_secret, ForwardedSession, DECLINED, ONLY_FOR_NODES};
 use crate::model::receipts::BatchName;
 use crate::model::tree::Tree;
-use crate::redis::clients::Serving;
+use crate::redis::clients::{blocking, Serving};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
@@ -56,6 +56,13 @@ pub fn redirection_of_errand(state: &Serving, client: u64) -> Option<String> {
 fn close(ctx: &Ctx, state: &'static Serving, nonce: &[u8], batch: BatchName) -> Result<Done, String> {
     redirection_of_errand(state, ctx.client_id()).map_or(Ok(()), Err)?;
     state.forwarding.nodes.close(&mut super::host(state), nonce, batch);
+    Ok(ctx.reply_status("OK"))
+}
+
+/// `RAFT.FORWARD RECALL`.
+fn recall(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
+    redirection_of_errand(state, ctx.client_id()).map_or(Ok(()), Err)?;
+    blocking::recall(state);
     Ok(ctx.reply_status("OK"))
 }
 
@@ -138,6 +145,7 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
         [_] => ask_for_proof(ctx, nodes, false),
         [_, option] if option.bytes().eq_ignore_ascii_case(b"pipeline") => ask_for_proof(ctx, nodes, true),
         [_, option] if option.is("receipts") => offer_receipts(ctx, state),
+        [_, verb] if verb.is("recall") => recall(ctx, state),
         [_, verb, argument] if verb.is("give") || verb.is("fetch") => {
             run_errand(ctx, state, verb, argument.bytes())
         }

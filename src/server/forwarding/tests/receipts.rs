@@ -72,6 +72,25 @@ fn nothing_is_sent_again_before_the_log_is_final() {
 }
 
 #[test]
+fn a_wait_from_before_the_last_upgrade_is_recalled_and_sent_again_with_a_tag() {
+    let mut server = Server::after(&[]);
+    server.gives_receipts = false;
+    server.run("BRPOP jobs 0");
+    (0..3).for_each(|_| server.pass(WAIT));
+    assert_eq!((server.sent(), server.batches[0].tag.is_some()), (vec![1], false));
+    server.gives_receipts = true;
+    server.pass(WAIT);
+    assert_eq!(server.last_batch(), ["RAFT.FORWARD RECALL"]);
+    let Forward { client, number, .. } = server.batches[0];
+    let report = Forwarded { client, number, outcome: redirected() };
+    server.forwarding.clone().follower.answered(&mut server, report);
+    server.report(replies(&["+OK\r\n"]));
+    (0..3).for_each(|_| server.pass(WAIT));
+    assert_eq!(server.last_batch(), ["BRPOP jobs 0"]);
+    assert_eq!((server.sent(), server.batches[2].tag.is_some()), (vec![1, 1, 1], true));
+}
+
+#[test]
 fn a_receipt_of_an_earlier_batch_answers_nothing() {
     let mut server = Server::after(&["INCR a"]);
     server.report(replies(&[":1\r\n"]));
