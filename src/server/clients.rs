@@ -82,6 +82,11 @@ impl Client {
         self.transaction.is_some_and(|transaction| transaction.is_aborted)
     }
 
+    /// Whether its transaction cannot go on at another node.
+    pub fn has_lost_transaction(&self) -> bool {
+        self.is_aborted() || self.has_lost_watch
+    }
+
     pub fn begin_transaction(&mut self) {
         self.transaction.get_or_insert_default();
     }

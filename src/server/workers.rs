@@ -72,6 +72,34 @@ pub struct View {
     pub transfer_timeout_us: u64,
 }
 
+/// How a blocking pop ends that the wind-down has kept from its job. It cannot begin to wait for a key again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PopEnding {
+    /// As if its time were over.
+    TimesOut,
+    /// The client is disconnected, and asks a Sentinel for the leader.
+    Disconnects,
+    /// As for any command that has waited for a leader.
+    IsSentOn,
+}
+
+impl PopEnding {
+    /// `serves`: the hand-over has failed, and this node can answer the pop. `asks_sentinel`: its client is one of those that
+    /// are disconnected when this node steps down.
+    pub fn of(serves: bool, has_timeout: bool, asks_sentinel: bool) -> PopEnding {
+        match (serves && has_timeout, asks_sentinel) {
+            (true, _) => PopEnding::TimesOut,
+            (false, true) => PopEnding::Disconnects,
+            (false, false) => PopEnding::IsSentOn,
+        }
+    }
+}
+
+/// Whether the server has blocked the client in a pop that no command of its pipeline would overtake if it were unblocked.
+pub fn can_be_parked(flags: &str, command: &str, unread_bytes: usize, has_replies: bool) -> bool {
+    flags.contains('b') && is_pop(command.as_bytes()) && unread_bytes == 0 && !has_replies
+}
+
 #[derive(Clone, Copy)]
 struct WindDown {
     began_us: u64,
@@ -141,6 +169,12 @@ impl Workers {
 
     pub fn is_exposed(&self, worker: Worker) -> bool {
         !worker.is_node && (self.is_leaving.get() || !worker.is_forwarded && !worker.knows_topology)
+    }
+
+    /// Whether a command that begins work on a job disconnects its client. A former leader that shuts down would not live
+    /// to forward the command after it. `is_queuing`: the leader has an open transaction of the client.
+    pub fn turns_away(&self, worker: Worker, is_queuing: bool) -> bool {
+        self.is_leaving.get() && worker.is_forwarded && self.is_exposed(worker) && !is_queuing
     }
 
     /// Whether exposed workers get no jobs. That lasts from [`Workers::begin`] to the end of the hand-over.
@@ -215,6 +249,32 @@ mod tests {
         assert_eq!(kinds.map(|worker| workers.is_exposed(worker)), [true, false, false, false]);
         workers.is_leaving.set(true);
         assert_eq!(kinds.map(|worker| workers.is_exposed(worker)), [true, true, true, false]);
+    }
+
+    #[test]
+    fn only_a_node_that_leaves_turns_forwarded_workers_away() {
+        let (workers, forwarded) = (Workers::default(), Worker { is_forwarded: true, ..Worker::default() });
+        assert!(!workers.turns_away(forwarded, false));
+        workers.is_leaving.set(true);
+        assert!(workers.turns_away(forwarded, false) && !workers.turns_away(forwarded, true));
+        assert!(!workers.turns_away(Worker::default(), false), "it is redirected");
+        assert!(!workers.turns_away(Worker { is_node: true, ..forwarded }, false));
+    }
+
+    #[test]
+    fn a_pop_without_a_timeout_never_gets_an_empty_reply() {
+        assert_eq!(PopEnding::of(true, true, true), PopEnding::TimesOut);
+        for (serves, has_timeout) in [(true, false), (false, true), (false, false)] {
+            assert_eq!(PopEnding::of(serves, has_timeout, true), PopEnding::Disconnects);
+            assert_eq!(PopEnding::of(serves, has_timeout, false), PopEnding::IsSentOn);
+        }
+    }
+
+    #[test]
+    fn only_a_blocked_pop_that_is_alone_on_its_connection_is_parked() {
+        assert!(can_be_parked("b", "brpop", 0, false));
+        assert!(!can_be_parked("N", "brpop", 0, false) && !can_be_parked("b", "xread", 0, false));
+        assert!(!can_be_parked("b", "brpop", 14, false) && !can_be_parked("b", "brpop", 0, true));
     }
 
     #[test]

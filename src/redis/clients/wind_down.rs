@@ -18,7 +18,7 @@ use crate::redis::sys::output;
 use crate::server::commands::{Class, Known, Step};
 use crate::server::dispatch::blocking::timeout_ms;
 use crate::server::gate::Shows;
-use crate::server::workers::{is_pop, View, Worker, Workers};
+use crate::server::workers::{can_be_parked, PopEnding, View, Worker, Workers};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -40,12 +40,16 @@ pub struct WindDown {
     timer_runs: Cell<bool>,
 }
 
-fn is_exposed(state: &Serving, client: u64) -> bool {
-    state.wind_down.workers.is_exposed(Worker {
+fn worker(state: &Serving, client: u64) -> Worker {
+    Worker {
         is_node: state.forwarding.nodes.has(client),
         is_forwarded: module_settings::current().forwards(),
         knows_topology: state.clients.get(client).knows_topology,
-    })
+    }
+}
+
+fn is_exposed(state: &Serving, client: u64) -> bool {
+    state.wind_down.workers.is_exposed(worker(state, client))
 }
 
 /// Whether the client gets no job now.
@@ -89,18 +93,16 @@ pub fn withhold(ctx: &Ctx, state: &Serving, command: &[&Str], known: &Known) -> 
     Some(Done)
 }
 
-/// A former leader that shuts down forwards no command that takes a job, as it would not live to forward the next one.
-/// Returns `None` if the command goes its usual way.
+/// Disconnects a worker of a former leader that shuts down. Returns `None` if the command goes its usual way.
 #[inline]
 pub fn turn_away(ctx: &Ctx, state: &Serving, command: &[&Str], known: &Known) -> Option<Done> {
     if !state.wind_down.workers.is_leaving.get() || state.gate.leads() {
         return None;
     }
     let client = ctx.client_id();
-    let is_unwanted = module_settings::current().forwards()
-        && begins_job(state, client, known, || second_word(command))
-        && is_exposed(state, client)
-        && !state.forwarding.follower.is_queuing(client);
+    let is_queuing = state.forwarding.follower.is_queuing(client);
+    let is_unwanted = state.wind_down.workers.turns_away(worker(state, client), is_queuing)
+        && begins_job(state, client, known, || second_word(command));
     (is_unwanted && disconnect(client)).then_some(Done)
 }
 
@@ -148,10 +150,9 @@ fn begin_if_needed(ctx: &Ctx, state: &'static Serving) {
     }
 }
 
-/// Parks a client that the server has blocked in a pop, unless a command of its pipeline would overtake that.
 fn park(state: &Serving, client: &client_list::Client) {
-    let (id, is_alone) = (client.id, client.unread_bytes == 0 && !output::has_replies(client.id));
-    if !is_alone || !client.flags.contains('b') || !is_pop(client.command.as_bytes()) {
+    let id = client.id;
+    if !can_be_parked(&client.flags, &client.command, client.unread_bytes, output::has_replies(id)) {
         return;
     }
     if let Some((slot, _)) = state.clients.change(id, |client| client.blocked_on.take()) {
@@ -162,21 +163,20 @@ fn park(state: &Serving, client: &client_list::Client) {
 }
 
 /// The hand-over has succeeded or failed.
-///
-/// A command cannot begin to wait for a key again. If this node leads on, one with a timeout ends as if that were over. Any
-/// other is sent again by its client: to the leader that `-MOVED` names, or that a Sentinel names after a disconnection.
 pub fn end(state: &'static Serving) {
     let WindDown { workers, withheld, parked, .. } = &state.wind_down;
     workers.end();
     withheld.take().into_iter().for_each(|blocked| blocked.wake(move |ctx, words| go_on(ctx, state, words)));
     let leader = state.bridge.status().leader_addr.clone();
     for Parked { client, slot, speaks_resp3, placeholder } in parked.take() {
-        if state.gate.leads() && workers.has_timeout(client) {
-            placeholder.fill(if speaks_resp3 { b"_\r\n" } else { b"*-1\r\n" });
-            continue;
-        }
-        if send_away::is_closed_at_step_down(state, client) {
-            output::cut_off(client);
+        let asks_sentinel = send_away::is_closed_at_step_down(state, client);
+        match PopEnding::of(state.gate.leads(), workers.has_timeout(client), asks_sentinel) {
+            PopEnding::TimesOut => {
+                placeholder.fill(if speaks_resp3 { b"_\r\n" } else { b"*-1\r\n" });
+                continue;
+            }
+            PopEnding::Disconnects => output::cut_off(client),
+            PopEnding::IsSentOn => {}
         }
         let error = leader.as_ref().map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address));
         placeholder.fill(format!("-{error}\r\n").as_bytes());
@@ -187,12 +187,15 @@ pub fn end(state: &'static Serving) {
 fn go_on(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
     let (client, command) = (ctx.client_id(), &words[1..]);
     if matches!(state.look_up(command).class, Class::Blocking { .. }) {
-        if state.can_write() && !state.slots.checker.is_on() && has_timeout(state, command) {
-            state.gate.hold_caller(ctx, Shows::Anything, &[]);
-            return blocking::try_once(ctx, state, command);
-        }
-        if send_away::is_closed_at_step_down(state, client) && disconnect(client) {
-            return Done;
+        let serves = state.can_write() && !state.slots.checker.is_on();
+        let asks_sentinel = send_away::is_closed_at_step_down(state, client);
+        match PopEnding::of(serves, has_timeout(state, command), asks_sentinel) {
+            PopEnding::TimesOut => {
+                state.gate.hold_caller(ctx, Shows::Anything, &[]);
+                return blocking::try_once(ctx, state, command);
+            }
+            PopEnding::Disconnects if disconnect(client) => return Done,
+            PopEnding::Disconnects | PopEnding::IsSentOn => {}
         }
     }
     data::again(state)(ctx, words)

@@ -17,7 +17,7 @@ use super::pool::{Kind, Pool};
 use super::replay::Replay;
 use super::switch::Switch;
 use super::transaction::Verb;
-use super::{is_on, is_wrapped, Route};
+use super::{is_on, is_wrapped, why_transaction_ends, Route};
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
 use crate::model::errors::NO_LEADER;
@@ -201,6 +201,7 @@ impl<H: Handles> Follower<H> {
         if class == Class::Transaction {
             // The leader knows nothing of keys that this node's server watches.
             if host.is(Fact::MayWatch(id)) {
+                host.carry_out(Effect::Explain(id, why_transaction_ends(host, id)));
                 disconnect_later(host, id);
                 return Route::Taken;
             }

@@ -51,6 +51,12 @@ pub enum Fact {
     IsQueuing(u64),
     /// This node's server may watch keys for the client.
     MayWatch(u64),
+    /// While it was busy, it may have executed a `WATCH` or `MULTI` of the client that the filter has not seen.
+    IsSuspected(u64),
+    /// It has aborted the client's transaction, or has lost the keys that the client watches.
+    HasLostTransaction(u64),
+    /// It has blocked the client, or has postponed its command.
+    IsBlocked(u64),
     /// A Sentinel client has asked some node of the cluster.
     HasSentinelClients,
     /// The client has closed its end, which a server that does not read it has not seen.

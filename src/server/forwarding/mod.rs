@@ -259,10 +259,16 @@ impl<H: Handles> Forwarding<H> {
     /// This node's server executes no further commands. The transactions of its clients go on as forwarded ones.
     pub fn adopt_transactions(&self, host: &mut impl Host<H>) {
         for (client, own) in self.own.take() {
-            let replay =
-                host.describe(client).filter(|_| is_on(host)).and_then(|found| own.into_replay(found));
+            let Some(found) = host.describe(client).filter(|_| is_on(host)) else { continue };
+            let is_queuing = found.queued.is_some();
+            // The server would run a postponed command outside of the transaction. Nothing would track the keys of queued reads.
+            let is_stuck = is_queuing && (host.is(Fact::IsBlocked(client)) || host.is(Fact::Tracks(client)));
+            let is_unsound = host.is(Fact::IsSuspected(client)) || host.is(Fact::HasLostTransaction(client));
+            let replay = own.into_replay(found).filter(|_| !is_stuck && !is_unsound);
             if replay.is_some_and(|replay| self.follower.adopt(host, client, replay)) {
                 host.carry_out(Effect::DiscardTransaction(client));
+            } else if is_queuing {
+                host.carry_out(Effect::Explain(client, why_transaction_ends(host, client)));
             }
         }
     }
@@ -275,6 +281,15 @@ impl<H: Handles> Forwarding<H> {
 /// Whether this node forwards data commands while it does not lead.
 fn is_on<H: Handles>(host: &impl Host<H>) -> bool {
     host.is(Fact::IsMember) && host.is(Fact::Proxies)
+}
+
+/// Why a client is disconnected whose transaction this node's server keeps.
+fn why_transaction_ends<H: Handles>(host: &impl Host<H>, client: u64) -> Disconnect {
+    if host.is(Fact::IsSuspected(client)) {
+        Disconnect::Busy
+    } else {
+        Disconnect::Transaction
+    }
 }
 
 /// Whether the command is about the cache of scripts or a running script, which matter on the node that executes them.

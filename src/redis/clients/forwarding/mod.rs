@@ -143,6 +143,11 @@ impl Host<Real> for Server<'_> {
             Fact::AwaitsLogin(id) => state.awaits_login(id),
             Fact::HasReplies(id) => output::has_replies(id),
             Fact::MayWatch(id) => state.clients.get(id).watches,
+            Fact::IsSuspected(id) => {
+                state.clients.is_suspected(id) || state.transactions.has_unseen_watch.get()
+            }
+            Fact::HasLostTransaction(id) => state.clients.get(id).has_lost_transaction(),
+            Fact::IsBlocked(id) => api::is_blocked(id),
         }
     }
 
@@ -204,18 +209,11 @@ impl Host<Real> for Server<'_> {
 
     fn describe(&self, id: u64) -> Option<Description> {
         let (state, listed) = (self.state, client_list::one(self.ctx, id)?);
-        let record = state.clients.get(id);
-        // The server would run a postponed command outside of the transaction. Nothing would track the keys of queued reads.
-        let is_stuck = listed.queued.is_some() && (api::is_blocked(id) || state.tracks(id));
-        let has_unseen_watch = state.clients.is_suspected(id) || state.transactions.has_unseen_watch.get();
-        if is_stuck || has_unseen_watch || record.is_aborted() || record.has_lost_watch {
-            return None;
-        }
         let forwarded_session = ForwardedSession {
             user: users::name_of(id)?.bytes().to_vec(),
             database: api::database_of(id)?,
             resp3: listed.speaks_resp3,
-            leaves_untouched: record.leaves_untouched,
+            leaves_untouched: state.clients.get(id).leaves_untouched,
         };
         Some(Description { forwarded_session, queued: listed.queued, is_dirty: listed.flags.contains('d') })
     }

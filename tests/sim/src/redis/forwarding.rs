@@ -195,6 +195,9 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             Fact::IsQueuing(id) => server.clients.get(id).transaction.is_some(),
             Fact::HasReplies(id) => server.connections.get(&id).is_some_and(|one| one.output.has_replies()),
             Fact::MayWatch(id) => server.clients.get(id).watches,
+            Fact::IsSuspected(id) => server.clients.is_suspected(id),
+            Fact::HasLostTransaction(id) => server.clients.get(id).has_lost_transaction(),
+            Fact::IsBlocked(id) => server.connections.get(&id).is_some_and(|one| !one.is_read()),
         }
     }
 
@@ -268,9 +271,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
     }
 
     fn describe(&self, id: u64) -> Option<Description> {
-        let (connection, record) = (self.server.connections.get(&id)?, self.server.clients.get(id));
-        let is_stuck = connection.queue.is_some() && !connection.is_read();
-        (!is_stuck && !record.is_aborted() && !record.has_lost_watch).then(|| Description {
+        self.server.connections.get(&id).map(|connection| Description {
             forwarded_session: self.forwarded_session(),
             queued: connection.queue.as_ref().map(Vec::len),
             is_dirty: connection.watched.is_some_and(|watched| watched.is_changed(&self.server.dataset)),
