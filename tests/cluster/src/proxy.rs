@@ -203,7 +203,9 @@ fn peer_port_of(shared: &Shared, dialler: &TcpStream) -> io::Result<u16> {
     let table = fs::read_to_string("/proc/self/net/tcp")?;
     let socket = |local: u16, remote: u16| {
         let (local, remote) = (format!(":{local:04X}"), format!(":{remote:04X}"));
-        let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        // Closed connections stay in the table for a minute, so it may have many thousands of rows.
+        let lines = table.lines().filter(|line| line.contains(&local));
+        let mut rows = lines.map(|line| line.split_whitespace().collect::<Vec<_>>());
         let row = rows.find(|row| row[1].ends_with(&local) && row[2].ends_with(&remote))?;
         Some(std::path::PathBuf::from(format!("socket:[{}]", row[9])))
     };

@@ -3,15 +3,26 @@
 use std::time::Instant;
 
 use cluster::millis;
+use redisraft::server::forwarding::Disconnect;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
 use redisraft_chaos::judges::patient::work::Queue;
-use Circumstance::{Cut, Down, HandedOver, Leads, SlowScript};
+use Circumstance::{Cut, Down, HandedOver, Leads, RunsFormerRelease, SlowScript};
 
 const CLOSED: Mishap = Mishap::Closed { in_transaction: false };
 
 /// Whether a client of node 0 may see this at 20 s, after a wait of `wait_ms`. The others are served all the time.
 fn is_excused(mishap: Mishap, wait_ms: u64, spans: &[(Circumstance, u64, u64)]) -> bool {
+    is_excused_with(&[], mishap, wait_ms, spans)
+}
+
+/// The same, if its node has logged these reasons.
+fn is_excused_with(
+    reasons: &[&str],
+    mishap: Mishap,
+    wait_ms: u64,
+    spans: &[(Circumstance, u64, u64)],
+) -> bool {
     let (start, mut chronicle) = (Instant::now(), Chronicle::default());
     let at = |ms| start + millis(ms);
     chronicle.spans.extend(spans.iter().map(|&(what, from, until)| Span {
@@ -23,7 +34,7 @@ fn is_excused(mishap: Mishap, wait_ms: u64, spans: &[(Circumstance, u64, u64)]) 
     let (since, noticed) = (at(20_000 - wait_ms), at(20_000));
     let incident = Incident { node: Some(0), client: 1, request: String::new(), mishap, since, noticed };
     Knowledge { chronicle: &chronicle, served: &served, gone: &[], has_maxmemory: false, is_soon_busy: false }
-        .excuse(&incident)
+        .excuse(&incident, reasons)
         .is_some()
 }
 
@@ -50,6 +61,30 @@ fn only_a_long_cut_from_the_leader_excuses_a_refusal_and_a_longer_one_a_closing(
     let script = [(Leads(1), 0, 30_000), (SlowScript, 19_000, 21_000)];
     assert!(is_excused(Mishap::Error("BUSY Redis is busy".into()), 10, &script));
     assert!(!is_excused(CLOSED, 10, &script));
+}
+
+#[test]
+fn a_slow_script_or_a_former_release_excuses_only_the_closings_that_it_causes() {
+    let is_allowed = |reason: Option<Disconnect>, spans: &[_]| {
+        let reason = reason.map(|it| it.to_string()).unwrap_or_default();
+        is_excused_with(&[&reason], Mishap::Closed { in_transaction: true }, 10, spans)
+    };
+    let reasons = [
+        None,
+        Some(Disconnect::Gap),
+        Some(Disconnect::Busy),
+        Some(Disconnect::Transaction),
+        Some(Disconnect::NoReceipts),
+    ];
+    for (spans, expected) in [
+        (&[][..], [false; 5]),
+        (&[(SlowScript, 19_000, 21_000)], [false, false, true, true, false]),
+        (&[(SlowScript, 1_000, 2_000)], [false, false, true, false, false]),
+        (&[(RunsFormerRelease(1), 0, 30_000)], [false, false, false, true, true]),
+        (&[(RunsFormerRelease(0), 0, 30_000)], [true; 5]),
+    ] {
+        assert_eq!(reasons.map(|reason| is_allowed(reason, spans)), expected, "{spans:?}");
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The bounds of `docs/forwarding.md`: when a patient client may be disconnected or refused. The reason that its node gives for
-//! that excuses nothing.
+//! that excuses nothing by itself, but some excuses need it.
 //!
 //! The run must have seen one of these itself:
 //!
@@ -7,7 +7,9 @@
 //! |---|---|
 //! | a closed connection, or a refusal | its node was down, removed, paused or asleep, ran a slow script, was deposed without a hand-over, or loaded a dataset |
 //! | | it was cut off from the leader, or nobody was served, for `raft.leader-wait-ms`; for a closing outside a transaction, 10 s longer |
-//! | | a member ran the former release, the password was being changed, or forwarding was turned off |
+//! | | the password was being changed, or forwarding was turned off |
+//! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts |
+//! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys |
 
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant};
 use crate::chronicle::{Chronicle, Circumstance, Span};
 use crate::session::is_refusal;
 use cluster::Value;
+use redisraft::server::forwarding::Disconnect;
 
 /// The default of `raft.leader-wait-ms`, and the further time of a command in doubt.
 const LEADER_WAIT: Duration = Duration::from_millis(1_500);
@@ -102,6 +105,11 @@ impl Knowledge<'_> {
         })
     }
 
+    /// A node that was busy ends the next transaction of each client that it had, however late that comes.
+    fn may_have_been_busy(&self, until: Instant) -> bool {
+        self.is_soon_busy || self.spans(Circumstance::SlowScript).any(|span| span.from <= until)
+    }
+
     fn is_leaderless(&self, at: Instant) -> bool {
         let next = self.served.partition_point(|served| *served < at);
         let around = next.checked_sub(1).map(|last| self.served[last]).zip(self.served.get(next));
@@ -143,22 +151,28 @@ impl Knowledge<'_> {
         .find_map(|(holds, excuse)| holds.then_some(excuse))
     }
 
-    /// The bound that allows this incident.
-    pub fn excuse(&self, incident: &Incident) -> Option<&'static str> {
+    /// The bound that allows this incident. `reasons` are those that its node has logged for the client.
+    pub fn excuse(&self, incident: &Incident, reasons: &[&str]) -> Option<&'static str> {
         let (from, until) = (incident.since, incident.noticed);
         let held = |what| self.held(what, from, until);
+        let said = |reason: Disconnect| reasons.contains(&reason.to_string().as_str());
         let mixed = self.was_mixed(from, until).then_some("a member ran the former release");
+        let is_former = incident.node.is_some_and(|node| held(Circumstance::RunsFormerRelease(node)));
         let wait = match &incident.mishap {
             // A plain server does the same.
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
             // The gate of release 0.3.0 can forget a client that it has parked.
             Mishap::Silence => return mixed,
             Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
-            Mishap::Closed { in_transaction: true } if held(Circumstance::SlowScript) => {
+            Mishap::Closed { in_transaction: true }
+                if held(Circumstance::SlowScript) && said(Disconnect::Transaction) =>
+            {
                 return Some("a slow script made the leader refuse a transaction")
             }
-            Mishap::Closed { in_transaction: true } if self.is_soon_busy && incident.node.is_some() => {
-                return Some("its node may have been busy")
+            Mishap::Closed { in_transaction: true }
+                if self.may_have_been_busy(until) && said(Disconnect::Busy) =>
+            {
+                return Some("its node had been busy")
             }
             Mishap::Closed { in_transaction: true } => LEADER_WAIT,
             Mishap::Error(text) => match cause_of(text) {
@@ -174,7 +188,7 @@ impl Knowledge<'_> {
         (incident.node.and_then(|node| self.of_own_node(node, from, until)))
             .or(held(Circumstance::ForwardingIsOff).then_some("forwarding was turned off"))
             .or_else(|| is_out().then_some("its node was cut off, or nobody led, for too long"))
-            .or(mixed)
+            .or(mixed.filter(|_| is_former || said(Disconnect::NoReceipts) || said(Disconnect::Transaction)))
             .or(held(Circumstance::PasswordChanges).then_some("its password was revoked"))
     }
 }

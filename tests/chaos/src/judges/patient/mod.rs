@@ -176,31 +176,34 @@ impl Testimony {
             has_maxmemory: fleet.has(Feature::Maxmemory),
             is_soon_busy: fleet.plan.tuning.contains(&("busy-reply-threshold", 5)),
         };
+        let servers = fleet.nodes.iter().map(|node| &node.server).chain(&fleet.gateway);
+        let logs: Vec<String> = servers.map(cluster::Server::log_text).collect();
         let mut found = Vec::new();
         for incident in incidents {
-            match (knowledge.excuse(incident), &incident.mishap) {
+            let reasons = reasons(&logs[incident.node.unwrap_or(fleet.nodes.len())], incident.client);
+            match (knowledge.excuse(incident, &reasons), &incident.mishap) {
                 (Some(excuse), Mishap::Closed { .. }) => fleet.excused_closings.add(excuse, 1),
                 (Some(excuse), _) => fleet.excused_errors.add(excuse, 1),
-                (None, _) => found.push(incident),
+                (None, _) => found.push(describe(incident, &reasons, chronicle)),
             }
         }
-        let shown: Vec<String> = found.iter().take(SHOWN).map(|it| describe(it, fleet, chronicle)).collect();
         match found.len() {
             0 => Ok(()),
-            count => Err(Violation::Unexcused { count, first: shown.join("\n") }),
+            count => Err(Violation::Unexcused { count, first: found[..count.min(SHOWN)].join("\n") }),
         }
     }
 }
 
-fn describe(incident: &Incident, fleet: &Fleet, chronicle: &Chronicle) -> String {
+/// Why a node says that it has closed clients of this id. Ids begin anew with each process.
+fn reasons(log: &str, client: i64) -> Vec<&str> {
+    log.split(&format!("closing client {client}: ")).skip(1).filter_map(|rest| rest.lines().next()).collect()
+}
+
+fn describe(incident: &Incident, reasons: &[&str], chronicle: &Chronicle) -> String {
     let Incident { node, client, request, mishap, since, noticed } = incident;
     let seen = match mishap {
         Mishap::Closed { .. } => {
-            let server = node.map(|node| &fleet.nodes[node].server).or(fleet.gateway.as_ref());
-            let log = server.map(cluster::Server::log_text).unwrap_or_default();
-            let words = format!("closing client {client}: ");
-            let reason = log.lines().rev().find_map(|line| Some(line.split_once(&words)?.1));
-            format!("its connection was closed ({})", reason.unwrap_or("the log gives no reason"))
+            format!("its connection was closed ({})", reasons.last().unwrap_or(&"the log gives no reason"))
         }
         Mishap::Error(text) => format!("it got the error {text}"),
         Mishap::Nil => "EXEC answered nil for an unchanged key".to_owned(),
