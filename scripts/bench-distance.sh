@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures three nodes across simulated distances and on loopback. The machine should have nothing else to do.
-#   scripts/bench-distance.sh            all parts, in five minutes; rewrites the figures and pictures of docs/performance.md
+#   scripts/bench-distance.sh            all parts but the last, in five minutes; rewrites their figures in docs/performance.md
 #   scripts/bench-distance.sh PART ..    prints these parts as Markdown:
 #     latency     SET and GET as multiples of their floors, beside etcd and Redis with WAITAOF (OTHERS=0: without them)
 #     bulk        closed loops of SETs, as shares of their bound
@@ -9,13 +9,13 @@
 #     loopback    throughput, CPU and memory beside plain servers, on the disk of TMPDIR
 #     failover    from kill -9 of the leader to the next write, with and without a lease
 #     forwarding  the leader's CPU for forwarded writes, and the pause of a follower's client at kill -9 of the leader
-# BESIDE="0.2.0=FILE .." measures other module files in the same run. REDIS_SERVER is redis-8.8 of scripts/servers.sh
+# BESIDE="before=FILE .." measures other module files in the same run. REDIS_SERVER is redis-8.8 of scripts/servers.sh
 # unless it is set. STRETCH=100 suits a busy machine, and STRETCH=1 one with many cores. ROUNDS repeats the last three parts.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
 parts=("$@")
-[ "$#" -gt 0 ] || parts=(honesty latency bulk snapshot loopback failover forwarding)
+[ "$#" -gt 0 ] || parts=(honesty latency bulk snapshot loopback failover)
 if [ -z "${REDIS_SERVER:-}" ]; then
     scripts/servers.sh redis-8.8 >/dev/null
     export REDIS_SERVER="$(server_of redis-8.8)"

@@ -4,7 +4,7 @@
 # Without a NAME it takes REDIS_SERVER, or else the installed server and redis-8.0: on Debian 12 the first runs commands
 # inside the module, and the second natively.
 # Each server takes about two minutes; QUICK=1 measures one round instead of three. TMPDIR chooses the disk, and
-# BESIDE="0.2.0=FILE .." names other module files for the same run. The output is Markdown.
+# BESIDE="before=FILE .." names other module files for the same run. The output is Markdown.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 

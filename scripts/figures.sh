@@ -1,0 +1,123 @@
+#!/usr/bin/env bash
+# Measures the figures of docs/performance.md and docs/performance-more.md again, and writes them there with their commit.
+# The machine should have nothing else to do. A part that fails leaves its figures as they are.
+#   scripts/figures.sh            all parts, in some hours
+#   scripts/figures.sh PART ..    distance forwarding large witness groups vanish snapshots import log
+# `large` needs 19 GB of memory and 33 GB of disk, and `witness` 10 GB of memory and more of disk.
+# BESIDE="0.3.0=FILE" adds a column to `forwarding`; FILE is a release build of that module.
+# LARGE_LOG=target/release-logs/large.log takes the figures for 8 GB from that run, which must be of this code.
+set -euo pipefail
+shopt -s inherit_errexit
+. "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+
+all=(distance forwarding large witness groups vanish snapshots import log)
+if [ "$#" -eq 0 ]; then
+    status=0
+    for part in "${all[@]}"; do scripts/figures.sh "$part" || { echo "FAILED: $part" >&2 && status=1; }; done
+    exit "$status"
+fi
+
+# output COMMAND ..: its stdout and stderr, which are also shown.
+output() {
+    "$@" 2>&1 | while IFS= read -r line; do printf '%s\n' "$line" && printf '%s\n' "$line" >&2; done
+}
+
+# rows TEST: the rows of the table that this measurement among the server tests prints.
+rows() {
+    output cargo test --quiet --release --workspace --test server "$1" -- --exact --ignored --nocapture |
+        sed -n 's/^[^|]*\(|.*|\)$/\1/p'
+}
+
+# Makes a table of rows, the first of which is its head.
+table() {
+    sed '1{p; s/[^|]\+/---/g}'
+    echo
+}
+
+machine() {
+    echo "$("${REDIS_SERVER:-redis-server}" --version | sed 's/ server v=/ /; s/ sha=.*//') on $(nproc) cores of" \
+        "$(sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -1); load average $(cut -d ' ' -f 1-3 /proc/loadavg) afterwards."
+}
+
+use_redis_8() {
+    scripts/servers.sh redis-8.8 >&2
+    REDIS_SERVER="$(server_of redis-8.8)"
+    export REDIS_SERVER
+}
+
+forwarding() {
+    ROUNDS=9 scripts/bench-distance.sh forwarding
+}
+
+large() {
+    use_redis_8
+    {
+        output scripts/large.sh 1000 180
+        if [ -n "${LARGE_LOG:-}" ]; then cat "$LARGE_LOG"; else output scripts/large.sh 8000 1800; fi
+    } | sed -n '/^| |/,/^\* After/{p; s/^\* After.*//p}'
+    machine
+}
+
+witness() {
+    use_redis_8
+    rows sites::figures::next_write_after_a_kill | table
+    rows sites::figures::writes_a_second | table
+    {
+        MEGABYTES=10000 rows sites::figures::memory_and_disk | grep -v 'grows to [2-9]000 MB'
+        rows sites::figures::memory_with_a_long_log
+    } | table
+    machine
+}
+
+groups() {
+    use_redis_8
+    scripts/servers.sh valkey-9.1 >&2
+    local move=groups::figures::a_move_beside_the_atomic_migration_of_valkey variant
+    {
+        rows "$move"
+        for variant in BATCH=100 HASHES=1 KEYS=10000000; do
+            (export "${variant?}" && rows "$move") | sed -n "s/, move |/, \`$variant\` |/p"
+        done
+    } | table
+    { echo "| | a pipelined \`GET\` |" && rows groups::figures::cpu_of_a_pipelined_get_by_the_number_of_groups; } | table
+    echo "The \`GET\`s ran on $(machine)"
+}
+
+vanish() {
+    echo "| | min | median | max |"
+    echo "|---|---|---|---|"
+    MINUTES=0 output scripts/vanish.sh |
+        sed -n 's/^\W*\(\w\+\) \+min \+\([0-9]\+\) \+median \+\([0-9]\+\) \+max \+\([0-9]\+\)$/| \1 | \2 | \3 | \4 |/p' |
+        sed 's/PulledCable/cable pulled/; s/LostPackets/packets lost/; s/Stopped/process stopped/'
+    echo
+    machine
+}
+
+import() {
+    { echo "| | seconds |" && output scripts/bench-import.sh | sed -n 's/^\(\w\+\): \([0-9.]\+\) s$/| \1 | \2 |/p' | tr _ ' '; } | table
+    MEGABYTES=1000 output cargo test --quiet --release --workspace --test server takeover::a_master_under_load -- --nocapture |
+        sed -n 's/^\W*\([0-9]\+ keys: copy .*\)/A takeover of \1./p'
+    machine
+}
+
+# put PAGE PART
+put() {
+    local figures
+    figures="$("$2")"
+    scripts/put-figures.sh "$1" "$2" <<<"$figures"
+}
+
+for part in "$@"; do
+    [[ " ${all[*]} " == *" $part "* ]] || { echo "there is no part '$part'; the parts are: ${all[*]}" >&2 && exit 2; }
+done
+cargo build --release --quiet
+export REDISRAFT_SO="$PWD/target/release/libredisraft.so"
+for part in "$@"; do
+    case "$part" in
+    distance) BESIDE='' scripts/bench-distance.sh ;;
+    snapshots) scripts/bench-snapshot.sh ;;
+    log) scripts/bench-log.sh ;;
+    vanish | import) put performance-more.md "$part" ;;
+    *) put performance.md "$part" ;;
+    esac
+done
