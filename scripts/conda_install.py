@@ -1,4 +1,4 @@
-"""conda_install.py DIRECTORY PACKAGE: installs a package of conda-forge where there is no micromamba."""
+"""conda_install.py DIRECTORY PACKAGE ..: installs packages of conda-forge where there is no micromamba."""
 
 import asyncio
 import sys
@@ -6,8 +6,8 @@ import sys
 from rattler import VirtualPackage, install, solve
 
 
-async def main(directory: str, package: str) -> None:
-    records = await solve(["conda-forge"], [package], virtual_packages=VirtualPackage.detect())
+async def main(directory: str, *packages: str) -> None:
+    records = await solve(["conda-forge"], packages, virtual_packages=VirtualPackage.detect())
     await install(records, target_prefix=directory, show_progress=False)
 
 

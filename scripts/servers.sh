@@ -116,18 +116,6 @@ fetch_emulator() {
     rm -r "$home"
 }
 
-# install_from_conda DIRECTORY PACKAGE
-install_from_conda() {
-    if command -v micromamba >/dev/null; then
-        micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"
-    else
-        [ -d "$servers/.rattler" ] ||
-            PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --target "$servers/.rattler" py-rattler==0.30.0 ||
-            fail "$2 comes from conda-forge: install micromamba, or python3-pip"
-        PYTHONPATH="$servers/.rattler" python3 -B scripts/conda_install.py "$1" "$2"
-    fi
-}
-
 # fetch_from_conda NAME: the versions that Debian does not have.
 fetch_from_conda() {
     local name="$1" program="${1%-*}-server" version="${1#*-}"
@@ -137,7 +125,7 @@ fetch_from_conda() {
         echo "fetching $name from conda-forge"
         rm -rf "$home"
         mkdir -p "$home"
-        install_from_conda "$home/env" "$program=$version" ||
+        scripts/from-conda.sh "$home/env" "$program=$version" ||
             fail "cannot fetch $name: 'micromamba search --channel conda-forge $program' shows the available versions"
         wrap "$name" "$home/env/bin/$program"
     fi

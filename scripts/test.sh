@@ -69,6 +69,7 @@ idle_checks() {
     check "examples in comments" cargo test --workspace --doc
     check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..15 --twice
+    check "the manual and its links" scripts/manual.sh
     check "lints" cargo clippy --workspace --all-targets -- -D warnings
 }
 
