@@ -28,6 +28,8 @@ pub enum Circumstance {
     HandedOver(usize),
     HeardOfLeader(usize),
     Loads(usize),
+    /// It has made a snapshot, after which it purges its log.
+    Compacts(usize),
 }
 
 /// The lines by which a node or its server tells of a snapshot or another dataset.
@@ -105,6 +107,8 @@ impl Chronicle {
             self.note(Circumstance::HandedOver(node));
         } else if LOADS.iter().any(|words| line.contains(words)) {
             self.note(Circumstance::Loads(node));
+        } else if line.contains("> snapshot of entry") {
+            self.note(Circumstance::Compacts(node));
         }
     }
 

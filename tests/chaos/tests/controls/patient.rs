@@ -7,7 +7,7 @@ use redisraft::server::forwarding::Disconnect;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
 use redisraft_chaos::judges::patient::work::Queue;
-use Circumstance::{Cut, Down, HandedOver, Leads, RunsFormerRelease, SlowScript};
+use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, RunsFormerRelease, SlowScript};
 
 const CLOSED: Mishap = Mishap::Closed { in_transaction: false };
 
@@ -85,6 +85,15 @@ fn a_slow_script_or_a_former_release_excuses_only_the_closings_that_it_causes() 
     ] {
         assert_eq!(reasons.map(|reason| is_allowed(reason, spans)), expected, "{spans:?}");
     }
+}
+
+#[test]
+fn only_a_snapshot_of_a_new_leader_excuses_a_needless_nil() {
+    let (elected, compacts) = ((Leads(1), 17_000, 30_000), (Compacts(1), 18_000, 18_020));
+    assert!(is_excused(Mishap::Nil, 5_000, &[elected, compacts]));
+    assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Compacts(2), 18_000, 18_020)]));
+    assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Compacts(1), 14_000, 14_020)]));
+    assert!(!is_excused(Mishap::Nil, 5_000, &[(Leads(1), 0, 30_000), compacts]));
 }
 
 #[test]

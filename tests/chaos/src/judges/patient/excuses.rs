@@ -11,7 +11,7 @@
 //! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
-//! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys |
+//! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
 
 use std::time::{Duration, Instant};
 
@@ -110,6 +110,16 @@ impl Knowledge<'_> {
         self.is_soon_busy || self.spans(Circumstance::SlowScript).any(|span| span.from <= until)
     }
 
+    /// Whether a node that was elected in this time has also made a snapshot in it.
+    fn may_lack_entries(&self, from: Instant, until: Instant) -> bool {
+        let is_within = |span: &Span| from <= span.until && span.from <= until;
+        self.chronicle.spans.iter().any(|led| {
+            let Circumstance::Leads(node) = led.what else { return false };
+            (from..until + SLACK).contains(&(led.from + SLACK))
+                && self.spans(Circumstance::Compacts(node)).any(is_within)
+        })
+    }
+
     fn is_leaderless(&self, at: Instant) -> bool {
         let next = self.served.partition_point(|served| *served < at);
         let around = next.checked_sub(1).map(|last| self.served[last]).zip(self.served.get(next));
@@ -159,6 +169,9 @@ impl Knowledge<'_> {
         let mixed = self.was_mixed(from, until).then_some("a member ran the former release");
         let is_former = incident.node.is_some_and(|node| held(Circumstance::RunsFormerRelease(node)));
         let wait = match &incident.mishap {
+            Mishap::Nil if self.may_lack_entries(from, until) => {
+                return Some("a new leader had purged its log")
+            }
             // A plain server does the same.
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
             // The gate of release 0.3.0 can forget a client that it has parked.
