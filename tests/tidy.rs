@@ -49,9 +49,13 @@ const LOG_COMMON: [&str; 3] = ["HardState", "SharedNotify", "lock"];
 /// The layers of `src/redis/` below its entry points. Each may name only those before it, so none names the global state.
 const REDIS_LAYERS: [&str; 7] = ["sys", "config", "acl", "clients", "dataset", "admin", "views"];
 
-/// The only places with `unsafe`: the FFI, mapping a file, and asking for a lease of one.
-const UNSAFE_ALLOWED: [&str; 3] =
-    ["src/redis/sys/", "crates/storage/src/log/disk/map.rs", "crates/storage/src/log/disk/file_in_use.rs"];
+/// The only places with `unsafe`: the FFI, mapping a file, asking for a lease of one, and the sandbox's forks.
+const UNSAFE_ALLOWED: [&str; 4] = [
+    "src/redis/sys/",
+    "crates/storage/src/log/disk/map.rs",
+    "crates/storage/src/log/disk/file_in_use.rs",
+    "sandbox/src/process.rs",
+];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -83,6 +87,10 @@ fn sources() -> Vec<(String, String)> {
     let found = [files("src", &[".rs"]), files("crates", &[".rs"])].concat();
     assert!(found.len() > 5, "the sources were not found below {}", root().display());
     found
+}
+
+fn programs() -> Vec<(String, String)> {
+    [files("raftlog-tool", &[".rs"]), files("sandbox", &[".rs"])].concat()
 }
 
 /// A line without its comment (good enough for words: a `//` inside a string ends the line here).
@@ -140,9 +148,7 @@ fn first_names(path: &str) -> Vec<String> {
 
 #[test]
 fn no_source_file_is_too_long() {
-    for (path, text) in
-        sources().into_iter().chain(files("tests", &[".rs"])).chain(files("raftlog-tool", &[".rs"]))
-    {
+    for (path, text) in [sources(), files("tests", &[".rs"]), programs()].concat() {
         let lines = text.lines().count();
         assert!(lines <= MAX_LINES, "{path} has {lines} lines, more than {MAX_LINES}");
     }
@@ -174,7 +180,7 @@ fn every_source_file_says_first_what_it_is() {
 
 #[test]
 fn unsafe_stands_only_where_it_may() {
-    for (path, text) in sources().into_iter().chain(files("raftlog-tool", &[".rs"])) {
+    for (path, text) in [sources(), programs()].concat() {
         if UNSAFE_ALLOWED.iter().any(|allowed| path.starts_with(allowed)) {
             continue;
         }
@@ -319,7 +325,7 @@ fn tests_that_return(text: &str) -> Vec<&str> {
 #[test]
 fn no_test_passes_without_having_run() {
     for (path, text) in
-        ["src", "crates", "tests", "raftlog-tool"].into_iter().flat_map(|it| files(it, &[".rs"]))
+        ["src", "crates", "tests", "raftlog-tool", "sandbox"].into_iter().flat_map(|it| files(it, &[".rs"]))
     {
         assert_eq!(tests_that_return(&text), [""; 0], "{path}: state the precondition with `require!`");
         for line in text.lines().filter(|line| line.trim_start().starts_with("#[ignore")) {
@@ -359,7 +365,7 @@ fn nothing_is_left_over() {
     // Spelled in parts, so that this file is clean by its own measure.
     let marks = [["TO", "DO"], ["FIX", "ME"], ["dbg", "!("], ["todo", "!("], ["unimplemented", "!("]]
         .map(|parts| parts.concat());
-    for directory in ["src", "crates", "tests", "raftlog-tool", "examples", "scripts", "docs"] {
+    for directory in ["src", "crates", "tests", "raftlog-tool", "sandbox", "examples", "scripts", "docs"] {
         for (path, text) in files(directory, &[".rs", ".sh", ".md", ".toml"]) {
             for (number, line) in text.lines().enumerate() {
                 for mark in &marks {
