@@ -10,7 +10,7 @@ tools="$PWD/target/lint/scripts"
     --target "$tools" mypy==2.5.0 py-rattler==0.30.0 ruff==0.17.8
 export PATH="$tools/bin:$PATH" PYTHONPATH="$tools"
 
-shellcheck --exclude SC1091,SC2034 scripts/{apps,figures,from-conda,large,lint-scripts,manual,matrix,put-figures,release,upgrade}.sh
-ruff check --quiet --no-cache scripts
+shellcheck --exclude SC1091,SC2034 scripts/{apps,demo,figures,from-conda,large,lint-scripts,manual,matrix,put-figures,release,upgrade}.sh
+ruff check --quiet --no-cache scripts examples/pytest
 mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/conda_install.py scripts/manual_source.py
 echo "the scripts pass their lints"

@@ -33,6 +33,7 @@ install_missing_packages() {
         command -v jq >/dev/null || missing+=(jq) # for the scripts of the chart
         command -v ip >/dev/null || missing+=(iproute2)
         /usr/bin/python3 -c 'import redis' 2>/dev/null || missing+=(python3-redis) # for the tutorial
+        /usr/bin/python3 -c 'import pytest' 2>/dev/null || missing+=(python3-pytest) # for examples/pytest
         command -v git >/dev/null || missing+=(git) # for the module of the last release
         python3 -m pip --version >/dev/null 2>&1 || missing+=(python3 python3-pip)
         [ -x /sbin/mkfs.btrfs ] || missing+=(btrfs-progs) # for the tests of full disks

@@ -69,6 +69,7 @@ mod restore_speed;
 mod rights;
 mod room;
 mod rotation;
+mod sandbox;
 mod seeds;
 mod sentinel;
 mod sharing;

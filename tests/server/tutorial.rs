@@ -1,39 +1,32 @@
 //! Plays docs/tutorial.md in one shell, on real servers.
 //!
 //! Each `sh` block of the page is a step. It must print the `text` block that follows it, or nothing if there is none.
-//! `<words>` in that block stand for any text, and the number of blanks does not count. A step with `# repeat` runs until
-//! it prints that, any other once.
+//! `<words>` in that block stand for any text, and the number of blanks does not count.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{channel, Receiver};
 
-use cluster::{free_port, holds_within, module_library, redis_server, seconds, serial, CALM, PATIENCE};
+use cluster::{free_port, seconds, serial, CALM, PATIENCE};
 
-/// The ports that the page names. The test replaces each by a free one.
-const PORTS: [&str; 6] = ["5001", "5002", "5003", "5004", "5005", "6380"];
+use crate::sandbox::Home;
+
+/// The sandbox's default port. The test replaces it, and those of the three nodes after it.
+const PORT: u16 = 6400;
 /// The shell prints this line after each step.
 const END_OF_STEP: &str = "-- end of step";
 
 /// How the test's shell differs from a reader's:
-/// * the module is built already;
-/// * `redis-cli` prints as it does on a terminal, and Python is the one that has Debian's packages;
-/// * nodes are patient, so that only a kill changes the leader on a slow machine;
-/// * servers stay in the shell's process group, which ends when the shell's input does.
+/// * `redis-cli` prints as it does on a terminal, unless the page pipes its output;
+/// * Python is the one that has Debian's packages;
+/// * nodes are patient, so that only a kill changes the leader on a slow machine.
 const PRELUDE: &str = r#"
 exec 2>&1
-trap 'kill -9 0' EXIT
-cargo() { :; }
-redis-cli() { command redis-cli --no-raw "$@"; }
+redis-cli() { if [ /dev/stdout -ef /proc/$$/fd/1 ]; then set -- --no-raw "$@"; fi; command redis-cli "$@"; }
 python3() { /usr/bin/python3 "$@"; }
-redis-server() {
-    [[ "$*" != *--loadmodule* ]] || set -- "$@" $PATIENT
-    (exec "$SERVER" "$@" --daemonize no </dev/null >>servers.log 2>&1 &)
-}
+redis-raft-sandbox() { if [ "$1" = start ]; then set -- "$@" -- $PATIENT; fi; command redis-raft-sandbox "$@"; }
 "#;
 
 struct Step {
@@ -69,15 +62,18 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
+/// The first of four free ports in a row, whose ports for peers are free too.
+fn free_ports() -> u16 {
+    let row = || [(); 4].map(|()| free_port());
+    std::iter::repeat_with(row).find(|row| row[3] == row[0] + 3).expect("an endless search")[0]
+}
+
 /// Replaces whole numbers only, because a free port may contain the digits of another port of the page.
-fn with_free_ports(page: &str) -> String {
-    // `RAFT.STATUS` sorts the nodes by their addresses.
-    let mut free = PORTS.map(|_| free_port().to_string());
-    free.sort();
-    let ports: BTreeMap<&str, String> = PORTS.into_iter().zip(free).collect();
+fn with_ports_from(first: u16, page: &str) -> String {
     let runs = page.as_bytes().chunk_by(|left, right| left.is_ascii_digit() == right.is_ascii_digit());
     let runs = runs.map(|run| std::str::from_utf8(run).expect("a run ends at a digit"));
-    runs.map(|run| ports.get(run).map_or(run, String::as_str)).collect()
+    let moved = |run: &str| run.parse::<u16>().ok()?.checked_sub(PORT).filter(|offset| *offset < 4);
+    runs.map(|run| moved(run).map_or(run.into(), |offset| (first + offset).to_string())).collect()
 }
 
 struct Shell {
@@ -86,13 +82,13 @@ struct Shell {
 }
 
 impl Shell {
-    fn start(directory: &Path) -> Self {
+    fn start(home: &Home, port: u16) -> Self {
         let settings = CALM.iter().chain(&["leader-wait-ms=60000"]);
         let patient: Vec<_> =
             settings.map(|setting| format!("--raft.{}", setting.replace('=', " "))).collect();
-        let mut process = Command::new("bash")
-            .current_dir(directory)
-            .envs([("SERVER", redis_server()), ("PATIENT", patient.join(" "))])
+        let mut process = home
+            .command("bash")
+            .envs([("RAFT_SANDBOX_PORT", port.to_string()), ("PATIENT", patient.join(" "))])
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -133,30 +129,20 @@ impl Drop for Shell {
 #[test]
 fn the_tutorial_prints_what_it_shows() {
     let _serial = serial(seconds(120));
-    let clone = tempfile::tempdir().expect("a temporary directory");
-    let built = clone.path().join("target/debug");
-    fs::create_dir_all(&built).expect("a directory for the module");
-    let module = module_library().canonicalize().expect("the module is built");
-    std::os::unix::fs::symlink(module, built.join("libredisraft.so")).expect("a link to the module");
-
+    let (home, port) = (Home::new(), free_ports());
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tutorial.md");
-    let steps = steps(&with_free_ports(&fs::read_to_string(page).expect("the tutorial")));
-    assert!(steps.len() > 10, "only {} steps were found", steps.len());
-    let mut shell = Shell::start(clone.path());
+    let steps = steps(&with_ports_from(port, &fs::read_to_string(page).expect("the tutorial")));
+    assert!(steps.len() >= 10, "only {} steps were found", steps.len());
+    let mut shell = Shell::start(&home, port);
     for step in steps {
-        let mut printed = shell.run(&step.commands);
-        if step.commands.contains("# repeat") && !step.is_answered_by(&printed) {
-            holds_within(PATIENCE, || {
-                printed = shell.run(&step.commands);
-                step.is_answered_by(&printed)
-            });
-        }
+        let printed = shell.run(&step.commands);
         assert!(
             step.is_answered_by(&printed),
             "{}printed:\n{printed}instead of:\n{}\n{}",
             step.commands,
             step.output,
-            shell.run("tail -n 20 *.log")
+            shell.run("tail -n 20 tmp/*/*/server.log")
         );
     }
+    home.assert_nothing_is_left();
 }
