@@ -82,6 +82,8 @@ pub struct Connection {
 
     /// The server may neither read nor write until all `parts` are released (B5).
     is_stalled: bool,
+    /// The server is made to write for a receipt, which neither a stall nor a full socket holds back.
+    pub is_flushed: bool,
     /// The same, until so many pins are removed.
     pub pins: u32,
     /// The same, while there is one.
@@ -144,7 +146,7 @@ impl Connection {
 
     /// Whether the server may neither read from the socket nor write to it.
     pub fn is_shut(&self) -> bool {
-        self.is_stalled || self.pins > 0 || self.doubt != Doubt::None || self.is_cut
+        self.is_stalled && !self.is_flushed || self.pins > 0 || self.doubt != Doubt::None || self.is_cut
     }
 
     pub fn is_detained(&self) -> bool {
@@ -185,6 +187,7 @@ impl Connection {
         self.has_grown |= self.bytes.len() > IDLE_BYTES;
         self.peak = self.peak.max(self.kept_bytes());
         self.is_stalled |= room == 0;
+        self.is_flushed &= room > 0;
         kept
     }
 

@@ -475,6 +475,21 @@ impl Gate {
         }
     }
 
+    /// Until [`Gate::end_flush`] the client's output is taken as far as the limits have room for it, even if its socket is
+    /// full or much is uncommitted. A receipt has only the replies that were written in the turn of their effects.
+    pub fn begin_flush(&mut self, client: Client) {
+        connection_of(&mut self.connections, client).is_flushed = true;
+    }
+
+    pub fn end_flush(&mut self, client: Client) {
+        let connection = connection_of(&mut self.connections, client);
+        connection.is_flushed = false;
+        // The raft thread may have ended the stall meanwhile, and has then seen no change.
+        if !connection.is_shut() {
+            self.note_change(client.socket);
+        }
+    }
+
     /// Lets no further byte reach the client.
     pub fn cut(&mut self, client: Client) {
         connection_of(&mut self.connections, client).cut(&mut self.kept);
@@ -538,7 +553,7 @@ impl Gate {
             connection.was_refused = true;
             return Written::Shut;
         }
-        if connection.is_full() {
+        if connection.is_full() && !connection.is_flushed {
             return Written::Full;
         }
         let need = match leads {

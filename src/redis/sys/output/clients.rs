@@ -43,9 +43,15 @@ pub fn has_replies(id: u64) -> bool {
     Client::find(id).is_some_and(Client::has_replies)
 }
 
-/// Makes the server write some of the client's output now.
+/// Makes the server write some of the client's output now, for a receipt.
 pub fn flush(id: u64) {
-    Client::find(id).into_iter().for_each(Client::flush);
+    let Some(client) = Client::find(id) else { return };
+    client.flush();
+    if let Some(own) = client.has_replies().then(|| at_gate(client)).flatten() {
+        with_gate(|gate| gate.begin_flush(own));
+        client.flush();
+        with_gate(|gate| gate.end_flush(own));
+    }
 }
 
 /// Lets [`flush`] work for the client whose command runs, for as long as it is connected.

@@ -343,6 +343,47 @@ fn a_writer_is_not_read_while_much_is_uncommitted() {
 }
 
 #[test]
+fn a_flush_for_a_receipt_is_taken_while_much_is_uncommitted() {
+    let mut bench = Bench::new(SMALL);
+    (0..3).for_each(|_| bench.set(2, "a"));
+    bench.end_turn();
+    bench.set(1, "a");
+    assert_eq!(bench.write(1, "OK"), Written::Shut);
+    bench.gate.begin_flush(client(1));
+    assert_eq!(bench.write(1, "OK"), Written::Kept(2));
+    bench.gate.end_flush(client(1));
+    assert!(bench.gate.refuses(1, false), "the client is still not read");
+    let (mark, _) = bench.end_turn();
+    assert_eq!(bench.left(), "");
+    bench.gate.begin_flush(client(1));
+    bench.commit(mark);
+    bench.gate.end_flush(client(1));
+    assert_eq!((bench.left(), bench.gate.take_changed()), ("OK".into(), vec![(client(1).id, false)]));
+}
+
+#[test]
+fn a_flush_for_a_receipt_is_taken_behind_a_full_socket_up_to_the_limit() {
+    let mut bench = Bench::new(SMALL);
+    bench.set(1, "a");
+    let (mark, _) = bench.end_turn();
+    bench.write(1, "abc");
+    bench.room = 0;
+    bench.commit(mark);
+    bench.set(1, "a");
+    assert_eq!(bench.write(1, "defghi"), Written::Full);
+    bench.gate.begin_flush(client(1));
+    assert_eq!([bench.write(1, "defghi"), bench.write(1, "i")], [Written::Kept(5), Written::Shut]);
+    bench.gate.end_flush(client(1));
+    let (mark, _) = bench.end_turn();
+    bench.room = usize::MAX;
+    bench.gate.has_room(1);
+    bench.send();
+    assert_eq!(bench.left(), "abc");
+    bench.commit(mark);
+    assert_eq!(bench.left(), "defgh");
+}
+
+#[test]
 fn the_bytes_of_a_closed_connection_go_to_its_heir_and_not_to_the_next_client_of_its_descriptor() {
     let mut bench = Bench::new(Limits::USUAL);
     bench.set(1, "a");
