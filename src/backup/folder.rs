@@ -1,10 +1,10 @@
 //! The folder of one history: its dumps and files of entries, and how far they lead.
 
 use super::clock::{Second, Span, Tick};
-use super::entries::Summary;
+use super::entries::{Form, Summary};
 use super::error::BackupError;
 use super::log_file::LogFile;
-use super::names::{Name, RetentionNote, DAMAGED};
+use super::names::{EndNote, Name, RetentionNote, DAMAGED};
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::snapshot::Label;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -70,6 +70,7 @@ pub struct Folder {
     /// The dumps and files of entries that are not finished.
     pub(super) partials: Vec<Name>,
     pub(super) retentions: Vec<RetentionNote>,
+    pub(super) ends: Vec<EndNote>,
     /// The files that have one of our names and cannot be used, with the reason. Only a lack of room removes
     /// one, except that a file of entries which serves up to its damage expires.
     pub unusable: BTreeMap<PathBuf, String>,
@@ -84,7 +85,7 @@ pub struct Folder {
 impl Folder {
     /// A folder that has not been read yet.
     pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, cluster_id: &str) -> Folder {
-        let (backups, logs, partials, retentions, unusable, noted, seen) = Default::default();
+        let (backups, logs, partials, retentions, ends, unusable, noted, seen) = Default::default();
         Folder {
             disk,
             path,
@@ -93,6 +94,7 @@ impl Folder {
             logs,
             partials,
             retentions,
+            ends,
             unusable,
             noted,
             needs_sync: false,
@@ -117,6 +119,7 @@ impl Folder {
         self.logs.retain(|log| stays(&log.path));
         self.partials.retain(|name| !changed.contains(&name.to_string()));
         self.retentions.retain(|note| !changed.contains(&Name::Retention(*note).to_string()));
+        self.ends.retain(|note| !changed.contains(&Name::End(*note).to_string()));
         self.unusable.retain(|path, _| stays(path));
         let listed = changed.iter().filter(|text| self.seen.contains(*text));
         let listed: Vec<(PathBuf, Name)> =
@@ -137,6 +140,7 @@ impl Folder {
                 Name::Entries { first, salt } => self.logs.push(LogFile::new(path, first, salt, is_cut)),
                 Name::Partial { .. } | Name::PartialEntries { .. } => self.partials.push(name),
                 Name::Retention(note) => self.retentions.push(note),
+                Name::End(note) => self.ends.push(note),
             }
         }
         for mut log in std::mem::take(&mut self.logs) {
@@ -196,7 +200,13 @@ impl Folder {
             );
             BackupError::damaged(&log.path, log.offset.unwrap_or(0), reason).to_string()
         };
-        self.unusable.values().cloned().chain(self.logs.iter().filter(|log| log.is_cut()).map(line)).collect()
+        // Only release 0.3 names a file before it has a head.
+        let forms = || self.logs.iter().filter(|log| log.has_head()).map(|log| log.form);
+        let are_whole = forms().next().is_some() && forms().all(|form| form != Form::Growing);
+        let is_cut = |log: &&LogFile| {
+            log.is_cut() || are_whole && !log.has_head() && !self.unusable.contains_key(&log.path)
+        };
+        self.unusable.values().cloned().chain(self.logs.iter().filter(is_cut).map(line)).collect()
     }
 
     /// Reads every file that is not known to be damaged, and returns what is wrong.

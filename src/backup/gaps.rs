@@ -4,15 +4,18 @@
 //!
 //! A file shows an entry by its content, by its name, or by ending early. If the newest one ends early, it may have led
 //! beyond all backups and other files. Nothing shows that the newest files are missing, as an earlier copy looks the same.
+//! The next file of entries ends that doubt. An idle cluster has none, so a node that has saved all entries notes the end.
 
 use super::clock::{utc, Second};
 use super::entries::Form;
 use super::error::BackupError;
 use super::folder::{Folder, Reach};
-use super::names::Name;
+use super::log_file::LogFile;
+use super::names::{EndNote, Name};
+use crate::log::disk::Mode;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Entries that no usable file holds, after a backup from which entries lead up to them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,12 +61,34 @@ impl Folder {
             Name::Dump { index, .. } | Name::Entries { first: index, .. } => Some(index),
             _ => None,
         });
-        let usable = self.backups.iter().map(|it| it.index).chain(self.logs.iter().map(|it| it.last_known));
+        let of_log = |log: &LogFile| match self.noted_end(&log.path).filter(|_| log.is_end_unknown) {
+            Some(last) => log.last_known.min(last).max(log.summary.last),
+            None => log.last_known,
+        };
+        let usable = self.backups.iter().map(|it| it.index).chain(self.logs.iter().map(of_log));
         let beyond = self.newest_if_cut().and_then(|_| self.chains().pop()).map(|(_, end)| end.index + 1);
         usable.chain(unusable).chain(beyond).max().unwrap_or(0)
     }
 
-    /// A file of entries whose end is unknown, if no file begins after what is left of it, and no merged one replaces it.
+    fn noted_end(&self, path: &Path) -> Option<u64> {
+        self.ends.iter().filter(|note| Some(note.file()) == Name::of(path)).map(|note| note.last).max()
+    }
+
+    /// The cluster has no entry after `last`, and the folder leads up to it. Notes that for a newest file that is cut.
+    pub(super) fn note_end(&mut self, last: u64) -> Result<(), BackupError> {
+        let newest = self.newest_if_cut().and_then(|path| Name::of(path));
+        let Some(Name::Entries { first, salt }) = newest else { return Ok(()) };
+        let note = EndNote { first, salt, last };
+        // After a failure the gap stays listed, and the next round tries again.
+        let path = self.path.join(Name::End(note).to_string());
+        match first <= last && self.disk.open(&path, Mode::CreateNew).is_ok() {
+            true => self.refresh(),
+            false => Ok(()),
+        }
+    }
+
+    /// A file of entries whose end is unknown, if no file begins after what is left of it, no merged one replaces it, and
+    /// the folder does not lead to its noted end.
     fn newest_if_cut(&self) -> Option<&PathBuf> {
         let is_followed = |lost: u64| {
             let mut others = self.logs.iter().filter(|log| log.holds(log.first));
@@ -76,7 +101,11 @@ impl Folder {
             }
             _ => None,
         });
-        cut.chain(unread).find(|(_, lost)| !is_followed(*lost)).map(|(path, _)| path)
+        let is_replaced = |path: &Path| {
+            self.noted_end(path)
+                .is_some_and(|last| self.chains().pop().is_some_and(|(_, end)| end.index >= last))
+        };
+        cut.chain(unread).find(|(path, lost)| !is_followed(*lost) && !is_replaced(path)).map(|(path, _)| path)
     }
 
     /// The last entry of the folder, if it can be restored (K8). The folder has a backup.

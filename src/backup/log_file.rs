@@ -55,6 +55,10 @@ impl LogFile {
         (self.first..=self.summary.last).contains(&index)
     }
 
+    pub fn has_head(&self) -> bool {
+        self.offset != Some(0)
+    }
+
     /// Whether the file was complete when it got its name, and no longer is.
     pub fn is_cut(&self) -> bool {
         self.form != Form::Growing && self.offset.is_some()

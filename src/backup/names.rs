@@ -35,6 +35,21 @@ pub(super) enum Name {
         node: u64,
     },
     Retention(RetentionNote),
+    End(EndNote),
+}
+
+/// An empty file whose name says that a file of entries, whose end is lost, had no entry after `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EndNote {
+    pub first: u64,
+    pub salt: u32,
+    pub last: u64,
+}
+
+impl EndNote {
+    pub fn file(&self) -> Name {
+        Name::Entries { first: self.first, salt: self.salt }
+    }
 }
 
 /// An empty file whose name says that node `node` had a retention of `seconds` at `time`.
@@ -72,6 +87,11 @@ impl Name {
                 node: node.parse().ok()?,
                 seconds: seconds.parse::<u32>().ok()?.into(),
             }),
+            (["end", first, salt, last], "note") => Name::End(EndNote {
+                first: entry(first)?,
+                salt: u32::from_str_radix(salt, 16).ok()?,
+                last: entry(last)?,
+            }),
             _ => return None,
         };
         (name.to_string() == text).then_some(name)
@@ -89,6 +109,7 @@ impl std::fmt::Display for Name {
             Name::Retention(RetentionNote { time, node, seconds }) => {
                 write!(f, "retention-{}-{node}-{seconds}.note", at(time))
             }
+            Name::End(EndNote { first, salt, last }) => write!(f, "end-{first:020}-{salt:08x}-{last}.note"),
         }
     }
 }
@@ -130,6 +151,7 @@ mod tests {
                 Name::Retention(RetentionNote { time: 0, node: 3, seconds: 60 }),
                 "retention-19700101T000000Z-3-60.note",
             ),
+            (Name::End(EndNote { first: 8, salt: 10, last: 9 }), "end-00000000000000000008-0000000a-9.note"),
         ] {
             assert_eq!((name.to_string().as_str(), Name::parse(text)), (text, Some(name)));
             assert_eq!(Name::parse(&format!("{text}.gz")), None);

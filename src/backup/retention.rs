@@ -117,8 +117,8 @@ pub(super) fn remove_oldest(
     writer.remove_all(&files, reason, between)
 }
 
-/// Removes the partial files that nobody is writing, and the notes of damage whose files are gone. This node must not
-/// be writing any.
+/// Removes the partial files that nobody is writing, and the notes whose files are gone. This node must not be
+/// writing any.
 pub(super) fn remove_leftovers(
     writer: &mut Writer,
     now: Second,
@@ -134,6 +134,9 @@ pub(super) fn remove_leftovers(
     // Their lengths are not known.
     let partials = abandoned.map(|name| (folder.path.join(name.to_string()), u64::from(u32::MAX)));
     let orphans = folder.noted.iter().filter(|path| !folder.unusable.contains_key(*path));
-    let files: Vec<(PathBuf, u64)> = partials.chain(orphans.map(|path| (note_of(path), 0))).collect();
+    let path_of = |name: Name| folder.path.join(name.to_string());
+    let ends = folder.ends.iter().filter(|note| !folder.disk.exists(&path_of(note.file())));
+    let notes = orphans.map(|path| note_of(path)).chain(ends.map(|note| path_of(Name::End(*note))));
+    let files: Vec<(PathBuf, u64)> = partials.chain(notes.map(|path| (path, 0))).collect();
     writer.remove_all(&files, "it is a leftover", between).map(drop)
 }

@@ -285,7 +285,9 @@ impl State {
         };
         self.awaited.take_if(|(index, _)| *index <= end.index);
         if commit <= end.index {
-            return Ok(());
+            // A node that lags, or hears no leader, does not know the last entry.
+            let is_last = self.view.current == Some(end.index) && commit == end.index;
+            return if is_last { writer.folder.note_end(commit) } else { Ok(()) };
         }
         let (_, since) = *self.awaited.get_or_insert((commit, now));
         let is_own = self.own_end == Some(end.index);

@@ -269,7 +269,7 @@ fn backups_move_to_a_directory_that_replaces_the_opened_one() {
     std::fs::create_dir_all(names[0].parent().unwrap()).unwrap();
     names.iter().for_each(|path| std::fs::write(path, "").unwrap());
     stage.pass(3, &mut [&mut node]);
-    assert_eq!((stage.backups(), stage.covered(), node.listing().unusable.len()), (vec![4], vec![(5, 6)], 1));
+    assert_eq!((stage.backups(), stage.covered(), node.listing().unusable.len()), (vec![4], vec![(5, 6)], 3));
     assert_eq!(Catalog::read(&former, CLUSTER).unwrap().entries(), [2..=6]);
 }
 
@@ -302,4 +302,28 @@ fn retention_that_is_set_at_run_time_counts_once_no_node_of_the_folder_has_a_lon
     two.change(|view| view.retention_secs = 20);
     stage.pass(1, &mut [&mut one, &mut two]);
     assert_eq!(stage.backups(), [80, 100]);
+}
+
+#[test]
+fn an_idle_node_ends_the_gap_of_a_newest_file_whose_entries_are_all_saved() {
+    let damages: [fn(&mut Vec<u8>); 3] = [|bytes| _ = bytes.pop(), Vec::clear, |bytes| bytes[3] ^= 1];
+    for damage in damages {
+        let stage = Stage::new();
+        stage.pass(20, &mut [&mut stage.start(1)]);
+        assert_eq!(stage.catalog().backups().last().unwrap().index, stage.last());
+        let newest = stage.files(".entries").pop().unwrap();
+        let mut bytes = std::fs::read(&newest).unwrap();
+        damage(&mut bytes);
+        std::fs::write(&newest, bytes).unwrap();
+        let (mut node, last_entry) = (stage.start(1), || stage.catalog().folders[0].last_entry().ok());
+        node.change(|view| (view.base, view.obstacle) = (stage.last(), Some("no leader")));
+        node.idle();
+        assert_eq!(last_entry(), None, "the node cannot know that there is no later entry");
+        node.change(|view| view.obstacle = None);
+        node.idle();
+        assert_eq!((last_entry(), node.listing().unusable.len()), (Some(stage.last()), 1));
+        std::fs::remove_file(&newest).unwrap();
+        node.idle();
+        assert_eq!(stage.files(".note").len(), 1, "only that of the retention stays");
+    }
 }

@@ -241,6 +241,32 @@ fn cut_file_may_have_led_beyond_one_that_overlaps_it() {
 }
 
 #[test]
+fn empty_file_is_reported_although_a_shorter_one_passes_for_its_successor() {
+    for first in [15, 16] {
+        let (directory, mut writer, paths) = three_files();
+        writer.append(&Reach::of_dump(first - 1, 1, None), &entries(first, "w")).unwrap();
+        writer.complete().unwrap();
+        std::fs::write(&paths[2], "").unwrap();
+        let damaged = directory.catalog().folders[0].damaged_files();
+        assert!(
+            matches!(&damaged[..], [line] if line.starts_with(paths[2].to_str().unwrap())),
+            "{damaged:?}"
+        );
+    }
+}
+
+#[test]
+fn noted_end_of_a_cut_file_counts_only_while_the_folder_leads_to_it() {
+    let (directory, mut writer, paths) = three_files();
+    let later = writer.store(&dump(directory.0.path(), 16, 1, Some(103)), 103, &mut |_| ()).unwrap();
+    std::fs::write(&paths[2], "").unwrap();
+    directory.catalog().folders[0].note_end(16).unwrap();
+    assert_eq!(directory.catalog().folders[0].last_entry().unwrap(), 16);
+    std::fs::remove_file(later.path).unwrap();
+    assert_eq!(gaps(&directory), [(15..=15, None)]);
+}
+
+#[test]
 fn folder_that_has_lost_its_only_backup_is_not_overlooked() {
     let (directory, writer, _) = three_files();
     std::fs::remove_file(&files(&writer.folder.path, ".rdb")[0]).unwrap();

@@ -123,6 +123,11 @@ impl Node {
         Listing::clone(self.played.report.borrow().listing.as_ref().unwrap())
     }
 
+    /// A round in which the cluster logs nothing.
+    pub fn idle(&mut self) {
+        assert!(self.worker.round().is_some());
+    }
+
     pub fn forks(&self) -> u32 {
         self.played.forks.get()
     }
