@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use crate::chronicle::{Chronicle, Circumstance, Span};
 use crate::session::is_refusal;
 use cluster::Value;
+use redisraft::link::ONLY_FOR_NODES;
 use redisraft::server::forwarding::Disconnect;
 
 /// The default of `raft.leader-wait-ms`, and the further time of a command in doubt.
@@ -193,6 +194,7 @@ impl Knowledge<'_> {
                 "MISCONF" if held(Circumstance::BadDisk) => return Some("disks were full or stalled"),
                 "OOM" if self.has_maxmemory => return Some("maxmemory was reached"),
                 "NOSCRIPT" if held(Circumstance::ForwardingIsOff) => LEADER_WAIT,
+                _ if is_former && text.starts_with(ONLY_FOR_NODES) => LEADER_WAIT,
                 _ if is_refusal(&Value::Error(text.clone())) => LEADER_WAIT,
                 _ => return None,
             },
