@@ -1,6 +1,15 @@
-# A cluster of three. Create it once, when the pods run: kubectl exec redis-raft-0 -- redis-cli RAFT.CLUSTER INIT
+# Rendered from packaging/chart/templates/manifest.yaml by UPDATE=1 scripts/lint-chart.sh.
+# Create the cluster once, when the pods run, as docs/kubernetes.md says under "Without Helm".
 # No argument here creates one, so pods that miss their volumes wait instead of serving an empty dataset.
-# See docs/kubernetes.md; tests/server/seeds.rs runs the arguments and probes below.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: redis-raft
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: redis-raft}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,15 +33,6 @@ spec:
   ports:
     - {name: redis, port: 6379}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: redis-raft
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: redis-raft}
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -49,10 +49,11 @@ spec:
       labels: {app: redis-raft}
     spec:
       securityContext:
-        runAsNonRoot: true
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -62,7 +63,11 @@ spec:
       containers:
         - name: redis
           image: redis-raft:0.4.0
-          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -77,7 +82,6 @@ spec:
             "--raft.seeds", "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-2.redis-raft:6379",
             "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
             "--raft.replace-lost-nodes", "yes",
-            "--raft.share-config", "yes",
             "--raft.follower-proxy", "yes",
             "--raft.replication-port", "6380",
             "--raft.election-timeout", "1000"]

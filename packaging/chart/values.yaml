@@ -87,7 +87,8 @@ autoInit: true
 placement:
   # required: no two pods on one machine. preferred: unless there are too few machines.
   hosts: required
-  # required: evenly in three zones or more, so that none has a majority. preferred: as evenly as possible.
+  # required: evenly in three zones or more, so that none has a majority, even if a pod must wait.
+  # preferred: as evenly as possible.
   zones: preferred
 nodeSelector: {}
 tolerations: []

@@ -39,6 +39,30 @@ metadata:
 {{- end -}}
 {{- end -}}
 
+{{- define "raft.ports" -}}
+- {name: redis, port: 6379}
+- {name: replication, port: 6380}
+- {name: peers, port: 16379}
+{{- end -}}
+
+{{/* Takes the words that start redis-cli, and the seconds between two questions whether the node is ready. */}}
+{{- define "raft.probes" -}}
+# A node answers once it has checked its log.
+startupProbe:
+  exec: {command: [{{ first . }}, "RAFT.HEALTH", "LIVE"]}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 900
+livenessProbe:
+  exec: {command: [{{ first . }}, "RAFT.HEALTH", "LIVE"]}
+  timeoutSeconds: 10
+  failureThreshold: 6
+readinessProbe:
+  exec: {command: [{{ first . }}, "RAFT.HEALTH", "READY"]}
+  periodSeconds: {{ last . }}
+  timeoutSeconds: {{ last . }}
+{{- end -}}
+
 {{- define "raft.secret" -}}
 {{ .Values.auth.existingSecret | default (include "raft.name" .) }}
 {{- end -}}

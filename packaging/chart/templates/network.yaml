@@ -26,9 +26,7 @@ spec:
   selector:
     {{- include "raft.selector" . | nindent 4 }}
   ports:
-    - {name: redis, port: 6379}
-    - {name: replication, port: 6380}
-    - {name: peers, port: 16379}
+    {{- include "raft.ports" . | nindent 4 }}
     {{- if .Values.metrics.enabled }}
     - {name: metrics, port: 9121}
     {{- end }}

@@ -160,20 +160,7 @@ spec:
             - {name: peers, containerPort: 16379}
           resources: {{- toYaml $own.resources | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
-          # A node answers once it has checked its log.
-          startupProbe:
-            exec: {command: [/raft/cli, RAFT.HEALTH, LIVE]}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 900
-          livenessProbe:
-            exec: {command: [/raft/cli, RAFT.HEALTH, LIVE]}
-            timeoutSeconds: 10
-            failureThreshold: 6
-          readinessProbe:
-            exec: {command: [/raft/cli, RAFT.HEALTH, READY]}
-            periodSeconds: 3
-            timeoutSeconds: 3
+          {{- include "raft.probes" (list `"/raft/cli"` 3) | nindent 10 }}
           lifecycle:
             preStop: {exec: {command: [/raft/stop, server]}}
           {{- include "raft.container" $ | nindent 10 }}
