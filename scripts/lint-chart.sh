@@ -1,12 +1,16 @@
 #!/usr/bin/env bash
-# Lints and renders the Helm chart, and checks that bad values are refused with their reason. CI runs this beside
-# scripts/test.sh, which needs no helm. scripts/kubernetes.sh installs the chart.
+# Lints and renders the Helm chart, checks that bad values are refused with their reason, and compares chart and manifests
+# with those of the releases. It also checks the compose file. CI runs this beside scripts/test.sh, which needs no helm.
+# UPDATE=1 first writes the manifests, which are rendered from the chart, and the chart's copies of monitoring/.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 tools="$PWD/target/lint/chart" chart=packaging/chart
-[ -x "$tools/bin/helm" ] || micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
-    kubernetes-helm=4 shellcheck=0.11 ruff=0.16
+if [ ! -x "$tools/bin/yq" ]; then
+    rm -rf "$tools"
+    micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
+        kubernetes-helm=4 shellcheck=0.11 ruff=0.16 docker-compose yq
+fi
 helm="${HELM:-$tools/bin/helm}"
 
 fail() {
@@ -15,7 +19,8 @@ fail() {
 }
 
 "$tools/bin/shellcheck" --external-sources "$chart"/scripts/* scripts/lint-chart.sh
-"$tools/bin/shellcheck" --exclude SC1091 scripts/kubernetes.sh
+"$tools/bin/shellcheck" --exclude SC1091 scripts/{arm64,artefacts,images,kubernetes,package,try-package}.sh \
+    packaging/debian/* tests/package/*.sh
 "$tools/bin/ruff" check --quiet --no-cache tests/kubernetes
 
 # render OPTION ..: sets `output`.
@@ -84,4 +89,72 @@ refuses "need metrics.enabled" metrics.serviceMonitor.enabled=true
 diff <(sed -n '/^pub const SETTINGS/,/^];/s/^ *"\(.*\)",/\1/p' src/model/shared_config/mod.rs | sort) \
     <(sed -n '/define "raft.sharedNames"/,/end/{/{{/!p}' "$chart/templates/_helpers.tpl" | xargs -n1 | sort) ||
     fail "raft.sharedNames in $chart/templates/_helpers.tpl must list the module's shared settings"
+
+work="$(mktemp -d)"
+trap 'rm -r "$work"' EXIT
+
+# is_current FILE: compares it with the standard input.
+is_current() {
+    if [ -n "${UPDATE:-}" ]; then cat >"$1"; else diff "$1" - || fail "$1 is generated, and outdated: run UPDATE=1 $0"; fi
+}
+
+# manifest FILE OPTION ..
+manifest() {
+    render --api-versions redis-raft/manifest --show-only templates/manifest.yaml --set fullnameOverride=redis-raft "${@:2}" ||
+        fail "$output"
+    {
+        echo "# Rendered from $chart/templates/manifest.yaml by UPDATE=1 scripts/lint-chart.sh."
+        echo "# Create the cluster once, when the pods run, as docs/kubernetes.md says under \"Without Helm\"."
+        echo "# No argument here creates one, so pods that miss their volumes wait instead of serving an empty dataset."
+        sed '1d; /^# Source: /d; /^$/d' <<<"$output"
+    } | is_current "$1"
+}
+
+manifest packaging/kubernetes.yaml
+manifest packaging/kubernetes-witness.yaml --set replicas=2,witness.enabled=true
+for file in alerts.yml dashboard.json; do is_current "$chart/monitoring/$file" <"monitoring/$file"; done
+cp -r "$chart" "$work/copy"
+chart="$work/copy" takes RaftNodeDown --set metrics.enabled=true,metrics.serviceMonitor.enabled=true,metrics.rules.enabled=true
+
+# fields CHART OPTION ..: a line `KIND NAME PATH=VALUE` for each field of each object, and `.. args --NAME VALUE` for each
+# argument. The scripts and what names the version are left out.
+# shellcheck disable=SC2016 # these are variables of jq
+fields() {
+    KUBECONFIG=/dev/null "$helm" template redis "$@" | PATH="$tools/bin:$PATH" yq -r '
+        select(. != null and .metadata.name != "redis-scripts") | "\(.kind) \(.metadata.name)" as $object
+        | (.. | objects | select(has("args")).args) |= ([range(0; length; 2) as $i | {key: .[$i], value: .[$i + 1]}] | from_entries)
+        | paths(type | IN("object", "array") | not) as $path
+        | "\($object) \($path | map(tostring) | join(" ") | sub(".* args "; "args ")) \(getpath($path) | tojson)"' |
+        grep -Ev ' (image|checksum/config|helm.sh/chart|app.kubernetes.io/version|data password) "' | sort
+}
+
+# An upgrade changes nothing that a running program sees. The scenario `upgrades` of scripts/kubernetes.sh tries that.
+git archive bbd4133a "$chart" monitoring | tar -x -C "$work"
+cp -r --dereference "$work/$chart" "$work/released"
+for values in replicas=3 replicas=2,witness.enabled=true,tls.existingSecret=tls,group.name=a,metrics.enabled=true; do
+    fields "$work/released" --set "$values" >"$work/before"
+    fields "$chart" --set "$values" | diff "$work/before" - || fail "with $values the chart differs from that of 0.3.0"
+done
+
+# differs_only COMMIT FILE PATTERN: from the manifest of that release. Helm passes a manifest on as it is.
+differs_only() {
+    mkdir -p "$work/plain/templates"
+    cp "$chart/Chart.yaml" "$work/plain/"
+    git show "$1:$2" >"$work/plain/templates/all.yaml"
+    fields "$work/plain" >"$work/before"
+    cp "$2" "$work/plain/templates/all.yaml"
+    fields "$work/plain" >"$work/after"
+    ! diff "$work/before" "$work/after" | grep '^[<>]' | grep -Ev "$3" || fail "$2 would change a cluster of $1"
+}
+
+# A cluster that shares its settings has that in its log, and goes on without the argument.
+shared='^< .* args --raft.share-config '
+differs_only bbd4133a packaging/kubernetes.yaml "$shared"
+differs_only bbd4133a packaging/kubernetes-witness.yaml "$shared"
+# These concern only how a node without a log joins, and what the container may do.
+differs_only 57a3e76 packaging/kubernetes.yaml \
+    '^< .* args --raft.bootstrap |^> .* (args --raft.(cluster-name|replace-lost-nodes)|securityContext) '
+
+output="$(REDIS_PASSWORD=secret "$tools/bin/docker-compose" --file examples/compose/compose.yaml config --images | sort -u)"
+[ "$output" = "redis-raft:$version" ] || fail "examples/compose/compose.yaml names $output, not the version $version"
 echo "the chart passes its lints"
