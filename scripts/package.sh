@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds into target/packages/: a .deb, its debug symbols, a tarball for other systems, and the two crates.
+# Builds into target/packages/: a .deb, its debug symbols, and a tarball for other systems.
 # Run it on Debian 12: the binaries of a newer system need a newer glibc, and are refused.
 #   scripts/package.sh arm64    on an amd64 machine: the same for arm64, into target/packages-arm64/
 set -euo pipefail
@@ -27,10 +27,13 @@ case "$own to ${*:-$own}" in
     exit 2
     ;;
 esac
-binaries=("$built/libredisraft.so" "$built/raftlog-tool")
+programs=(raftlog-tool redis-raft-sandbox)
+binaries=("$built/libredisraft.so" "${programs[@]/#/$built/}")
 
 [ -x target/tools/bin/cargo-deb ] || cargo install --quiet --debug --locked --root target/tools cargo-deb@3.8.0
 cargo build --locked --release "${target[@]}" --package redisraft --package raftlog-tool
+# Apart, so that the module's dependencies get none of the features that only this program needs.
+cargo build --locked --release "${target[@]}" --package redis-raft-sandbox
 
 needed="$(objdump -T "${binaries[@]}" | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p' | sort -V | tail -1)"
 if ! printf '%s\n' "$needed" "$glibc" | sort --check=quiet -V; then
@@ -38,15 +41,24 @@ if ! printf '%s\n' "$needed" "$glibc" | sort --check=quiet -V; then
     exit 1
 fi
 
-tool=("${emulator[@]}" "$built/raftlog-tool") generated="$built/generated"
+generated="$built/generated"
 rm -rf "$out" "$generated"
-mkdir -p "$out" "$generated"
-"${tool[@]}" man >"$generated/raftlog-tool.1"
-for command in $("${tool[@]}" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z-]\+\) .*/\1/p' | grep -vx help); do
-    "${tool[@]}" man "$command" >"$generated/raftlog-tool-$command.1"
+mkdir -p "$out" "$generated"/{bash,zsh,fish}
+for program in "${programs[@]}"; do
+    tool=("${emulator[@]}" "$built/$program")
+    "${tool[@]}" man >"$generated/$program.1"
+    for command in $("${tool[@]}" -h | sed -n '/^Commands:/,/^$/s/^  \([a-z-]\+\) .*/\1/p' | grep -vx help); do
+        "${tool[@]}" man "$command" >"$generated/$program-$command.1"
+    done
+    for file in "bash/$program" "zsh/_$program" "fish/$program.fish"; do
+        "${tool[@]}" completions "${file%/*}" >"$generated/$file"
+    done
 done
 gzip -9 --no-name "$generated"/*.1
-for shell in bash zsh fish; do "${tool[@]}" completions "$shell" >"$generated/$shell"; done
+# Valkey's units have another user, who needs another directory.
+for file in raft.conf systemd.conf; do
+    sed -E 's,(/etc/)redis/,\1valkey/,g; s,\bredis(-backups|-server|-cli|\.conf),valkey\1,g' "packaging/$file" >"$generated/valkey-$file"
+done
 target/tools/bin/cargo-deb --package redisraft "${target[@]}" --no-build --dbgsym --output "$out/"
 
 name="redis-raft-$("${tool[@]}" --version | cut -d ' ' -f 2)-$machine-linux"
@@ -54,7 +66,4 @@ dpkg-deb --extract "$out"/redis-raft_*.deb "$generated/tree"
 tar --create --gzip --file "$out/$name.tar.gz" --owner 0 --group 0 --sort name --exclude systemd \
     --directory "$generated/tree" --transform "s,^usr,$name," usr
 
-cargo package --quiet --locked --allow-dirty --no-verify --package redisraft-consensus --package redisraft-resp \
-    --package redisraft-storage --package redisraft --package raftlog-tool
-mv target/package/*.crate "$out/"
 (cd "$out" && sha256sum -- * >SHA256SUMS && ls -lh)
