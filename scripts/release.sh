@@ -10,15 +10,17 @@ FOR_TESTS=1
 
 table=docs/internals/release.md
 logs=target/release-logs
+artefacts=target/release-artefacts
 # A change of these files outdates every row.
 product=(src crates raftlog-tool/src raftlog-tool/Cargo.toml build.rs Cargo.toml Cargo.lock packaging monitoring)
+product+=(sandbox/src sandbox/Cargo.toml examples/compose)
 
 steps=(suite long upgrades)
 for server in installed $(scripts/servers.sh --list); do
     [ "$server" = redis-8.8 ] || steps+=("matrix-$server") # the suite runs on that one
 done
 steps+=(mutants-unit mutants-server mutants-seeds seeds properties chaos-redis-8.8 chaos-valkey-9.1 fuzz)
-steps+=(apps clients client-suites redis-suite monitoring packages arm64 kubernetes benchmark large)
+steps+=(apps clients client-suites redis-suite monitoring artefacts packages sources arm64 kubernetes benchmark large)
 
 fresh_number() {
     od -An -N4 -tu4 /dev/urandom | tr -d ' '
@@ -58,6 +60,12 @@ mutants() {
     tests/mutants/run.sh "${names[@]}"
 }
 
+# with_artefacts COMMAND ..: first builds them, unless they are of this code.
+with_artefacts() {
+    git diff --quiet "$(cat "$artefacts/COMMIT")" -- "${product[@]}" || scripts/artefacts.sh || return
+    "$@"
+}
+
 # The last line that a step prints becomes the counts of its row.
 run_step() {
     local first
@@ -82,9 +90,11 @@ run_step() {
     client-suites) on redis-8.8 scripts/client-suites.sh ;;
     redis-suite) on redis-8.0 scripts/redis-suite.sh ;;
     monitoring) on redis-8.8 counted scripts/monitoring.sh ;;
-    packages) scripts/package.sh && scripts/try-package.sh ;;
-    arm64) scripts/package.sh arm64 && scripts/arm64.sh ;;
-    kubernetes) scripts/kubernetes.sh ;;
+    artefacts) scripts/artefacts.sh ;;
+    packages) with_artefacts scripts/try-package.sh manual bookworm trixie valkey upgrades tarball image compose ;;
+    sources) with_artefacts scripts/try-package.sh crates git ;;
+    arm64) with_artefacts scripts/try-package.sh arm64 && scripts/arm64.sh ;;
+    kubernetes) ARTEFACTS="$artefacts" with_artefacts scripts/kubernetes.sh ;;
     benchmark) scripts/benchmark.sh redis-8.8 && echo "the figures are in the log" ;;
     large) scripts/large.sh 8000 1800 ;;
     esac
