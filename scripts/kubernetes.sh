@@ -1,63 +1,73 @@
 #!/usr/bin/env bash
 # Installs the chart by helm against a real control plane, and plays the scenarios of tests/kubernetes/scenarios.py under
 # a writer. Kubelet, DNS and volumes are a stand-in. All runs in namespaces of its own. It needs root and micromamba.
-#   scripts/kubernetes.sh [SCENARIO ..]    life, disasters, secrets, witness, groups, manifest; without one, all
+#   scripts/kubernetes.sh [SCENARIO ..]    life, disasters, secrets, witness, groups, sidecar, manifest, upgrades; or all
 # Tools and images are kept in target/kubernetes/. REDISRAFT_SO and RAFTLOG_TOOL name other files than the debug build's.
+# ARTEFACTS names a folder of scripts/artefacts.sh, whose chart and image are then taken.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
+. scripts/images.sh
 
-home="$PWD/target/kubernetes"
-[ "$(id -u)" -eq 0 ] || { echo "this script needs root, for namespaces and images" >&2 && exit 1; }
-need buildah:buildah debootstrap:debootstrap bwrap:bubblewrap ip:iproute2 strip:binutils python3:python3
+home="$PWD/target/kubernetes" scenarios=" $* "
+need strip:binutils python3:python3
 mkdir -p "$home/images"
 [ -x "$home/tools/bin/helm" ] || micromamba create --yes --quiet --prefix "$home/tools" --override-channels \
     --channel conda-forge kubernetes-server kubernetes-client etcd kubernetes-helm
-[ -n "${REDISRAFT_SO:-}" ] || cargo build --workspace
-
+export PATH="$home/tools/bin:$PATH"
 work="$(mktemp -d "$home/run-XXXX")"
-install -D -s "${REDISRAFT_SO:-target/debug/libredisraft.so}" "$work/package/usr/lib/redis/modules/libredisraft.so"
-install -D -s "${RAFTLOG_TOOL:-target/debug/raftlog-tool}" "$work/package/usr/bin/raftlog-tool"
+mkdir "$work/images" "$work/context"
 
-buildah() {
-    command buildah --root "$home/storage" --runroot "$home/storage-run" --storage-driver vfs "$@"
+is_played() {
+    [[ $scenarios = "  " || $scenarios = *" $1 "* ]]
 }
 
-# image NAME SUITE CONTAINERFILE [OPTION ..]: builds on a Debian from debootstrap, as no registry is at hand.
+# image NAME SUITE CONTAINERFILE [OPTION ..]: is built once, and gets the module of today in each run.
 image() {
-    local name="$1" suite="$2" container
-    [ ! -e "$home/images/$name.json" ] || return 0
-    echo "building the image $name"
-    if ! buildah inspect --type image "localhost/$suite" >/dev/null 2>&1; then
-        [ -e "$home/$suite/etc/debian_version" ] || debootstrap --variant=minbase "$suite" "$home/$suite" >/dev/null
-        container="$(buildah from scratch)"
-        buildah add --quiet "$container" "$home/$suite" /
-        buildah commit --quiet --rm "$container" "localhost/$suite"
+    if [ ! -e "$home/images/$1.json" ]; then
+        build_image "localhost/$1" "$2" "$3" "$work/context" "${@:4}"
+        unpack_image "localhost/$1" "$home/images/$1"
     fi
-    if [ ! -e "$work/context" ]; then
-        # It stands for the package of scripts/package.sh, which needs a release build.
-        mkdir "$work/context" "$work/package/DEBIAN"
-        printf '%s\n' 'Package: redis-raft' 'Version: 0' 'Architecture: all' 'Maintainer: none' 'Description: debug build' \
-            >"$work/package/DEBIAN/control"
-        dpkg-deb -Znone --build "$work/package" "$work/context/redis-raft_0_$(dpkg --print-architecture).deb"
-    fi
-    buildah build --quiet --isolation chroot --pull-never --file "$3" --build-arg "BASE=localhost/$suite" "${@:4}" \
-        --tag "localhost/$name" "$work/context"
-    container="$(buildah from --pull-never "localhost/$name")"
-    rm -rf "${home:?}/images/$name"
-    mv "$(buildah mount "$container")" "$home/images/$name"
-    buildah inspect --type image "localhost/$name" >"$home/images/$name.json"
+    cp -al "$home/images/$1"{,.json} "$work/images/"
+    dpkg-deb --extract "$work"/context/*.deb "$work/images/$1"
 }
 
-image redis-7.0 bookworm packaging/Containerfile
-image redis-8.0 trixie packaging/Containerfile
-image valkey-8.1 trixie packaging/Containerfile --build-arg SERVER=valkey
-image exporter trixie tests/kubernetes/exporter.Containerfile
-for name in redis-7.0 redis-8.0 valkey-8.1; do cp -r --remove-destination "$work/package/usr" "$home/images/$name/"; done
+if [ -n "${ARTEFACTS:-}" ]; then
+    cp "$ARTEFACTS"/redis-raft_*_"$(dpkg --print-architecture)".deb "$work/context/"
+    cp "$ARTEFACTS"/redis-raft-*.tgz "$work/"
+    unpack_image "oci-archive:$(echo "$ARTEFACTS"/redis-raft-*.oci.tar)" "$work/images/redis-8.0"
+else
+    [ -n "${REDISRAFT_SO:-}" ] || cargo build --workspace
+    # It stands for the package of scripts/package.sh, which needs a release build.
+    install -D -s "${REDISRAFT_SO:-target/debug/libredisraft.so}" "$work/package/usr/lib/redis/modules/libredisraft.so"
+    install -D -s "${RAFTLOG_TOOL:-target/debug/raftlog-tool}" "$work/package/usr/bin/raftlog-tool"
+    mkdir "$work/package/DEBIAN"
+    printf '%s\n' 'Package: redis-raft' 'Version: 0' 'Architecture: all' 'Maintainer: none' 'Description: debug build' \
+        >"$work/package/DEBIAN/control"
+    dpkg-deb -Znone --build "$work/package" "$work/context/redis-raft_0_$(dpkg --print-architecture).deb"
+    helm package packaging/chart --destination "$work"
+    image redis-8.0 trixie packaging/Containerfile
+fi
+if is_played life; then
+    image redis-7.0 bookworm packaging/Containerfile
+    image exporter trixie tests/kubernetes/exporter.Containerfile
+fi
+if is_played secrets; then image valkey-8.1 trixie packaging/Containerfile --build-arg SERVER=valkey; fi
+if is_played upgrades; then
+    # The image of a release is that of today with the release's module.
+    for release in 0.2.0:57a3e76 0.3.0:bbd4133a; do
+        version="${release%:*}" commit="${release#*:}"
+        scripts/upgrade.sh --build "$commit"
+        for part in "" .json; do cp -al "$work/images/redis-8.0$part" "$work/images/$version$part"; done
+        install -s "target/released/$commit/libredisraft.so" "$work/images/$version/usr/lib/redis/modules/"
+        mkdir "$work/$version"
+        git archive "$commit" packaging monitoring | tar -x -C "$work/$version"
+    done
+fi
 rm -rf "$work/package" "$work/context"
 
 # The end of the namespaces ends every process in them.
-if PATH="$home/tools/bin:$PATH" unshare --net --mount --pid --fork --kill-child --mount-proc \
-    bash -c 'python3 -B tests/kubernetes/scenarios.py "$@"; exit' - "$work" "$home/images" "$@"; then
+if unshare --net --mount --pid --fork --kill-child --mount-proc \
+    bash -c 'python3 -B tests/kubernetes/scenarios.py "$@"; exit' - "$work" "$work/images" "$@"; then
     rm -r "$work"
 else
     echo "the logs of the pods and of the control plane are in $work/logs" >&2

@@ -166,6 +166,8 @@ class Pod:
         self.network, self.address = f"pod{number}", f"10.77.{1 + number // 250}.{1 + number % 250}"
         self.volumes: dict[str, tuple[Path, bool]] = {}
         self.containers: dict[str, Container] = {}
+        # They start before the containers. Unlike those of a real kubelet, they stop together with them.
+        self.sidecars: dict[str, Container] = {}
         self.is_ending, self.grace = threading.Event(), 0
         self.reported: Any = None
 
@@ -251,12 +253,19 @@ class Pod:
         inside = f"link set lo up\naddr add {self.address}/16 dev eth0\nlink set eth0 up\n"
         run("ip", "-netns", net, "-batch", "-", given=inside)
         self.report()
+        sidecars = []
         for spec in self.spec.get("initContainers", []):
+            if spec.get("restartPolicy") == "Always":
+                self.sidecars[spec["name"]] = sidecar = Container(self, spec)
+                sidecars.append(in_background(sidecar.keep_running))
+                while not sidecar.is_ready and not self.is_ending.wait(0.2):
+                    pass
+                continue
             while not self.is_ending.is_set() and Container(self, spec).start().wait():
                 self.is_ending.wait(5)
                 self.mount_all()
         self.containers = {spec["name"]: Container(self, spec) for spec in self.spec["containers"]}
-        threads = [in_background(container.keep_running) for container in self.containers.values()]
+        threads = [in_background(container.keep_running) for container in self.containers.values()] + sidecars
         while any(thread.is_alive() for thread in threads):
             self.mount_all()
             self.report()
@@ -325,7 +334,7 @@ class Kubelet:
             # Like kube-proxy, a Service falls back on pods that are being deleted.
             serving = ready or [it for it in part["endpoints"] or [] if it["conditions"]["serving"]]
             services[namespace, service] = [it["addresses"][0] for it in serving]
-            lines += [f"{address} {service}.{namespace}.svc" for address in services[namespace, service][-1:]]
+            lines += [f"{it} {service}.{namespace}.svc {service}" for it in services[namespace, service][-1:]]
             for it in filter(lambda it: "hostname" in it, ready):
                 name = f"{it['hostname']}.{service}"
                 lines.append(f"{it['addresses'][0]} {name}.{namespace}.svc.cluster.local {name}.{namespace}.svc {name}")

@@ -9,6 +9,7 @@ import signal
 import socket
 import ssl
 import sys
+import textwrap
 import threading
 import time
 import urllib.request
@@ -22,26 +23,27 @@ from plane import ADDRESS, Plane, run, wait_for
 from writer import Connection, Writer
 
 CHART = "packaging/chart"
+MANIFEST = Path("packaging/kubernetes.yaml")
 
 
 class Release:
-    """The release `redis`, in a namespace that enforces the Pod Security level `restricted`."""
+    """The release `redis`, in a namespace that enforces the Pod Security level `restricted`, unless told otherwise."""
 
-    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
+    def __init__(self, kubelet: Kubelet, namespace: str, level: str = "restricted") -> None:
         self.kubelet, self.namespace, self.work = kubelet, namespace, kubelet.plane.work
         self.values: dict[str, object] = {}
         self.writer: Writer
         self.kubectl("create", "namespace", namespace)
-        self.kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+        self.kubectl("label", "namespace", namespace, f"pod-security.kubernetes.io/enforce={level}")
 
     def kubectl(self, *words: object, given: str = "") -> str:
         return run("kubectl", "--namespace", self.namespace, *words, given=given)
 
-    def helm(self, values: dict[str, object], *options: str) -> None:
+    def helm(self, values: dict[str, object], *options: str, chart: Path | None = None) -> None:
         """Installs or upgrades, with these values on top of the earlier ones."""
         self.values |= values
         settings = [f"--set-json={name}={json.dumps(value)}" for name, value in self.values.items()]
-        chart = next(self.work.glob("redis-raft-*.tgz"))
+        chart = chart or next(self.work.glob("redis-raft-*.tgz"))
         run("helm", "upgrade", "--install", "-n", self.namespace, "redis", chart, "--timeout=8m", *settings, *options)
 
     def uninstall(self) -> None:
@@ -147,10 +149,8 @@ class Release:
 
         def count_servers() -> None:
             while not is_done.wait(0.1):
-                pods = [
-                    it for it in list(self.kubelet.pods.values()) if it.namespace == self.namespace and it.containers
-                ]
-                counts.add(sum(it.containers["redis"].is_running() for it in pods))
+                pods = [it for it in list(self.kubelet.pods.values()) if it.namespace == self.namespace]
+                counts.add(sum(it.containers["redis"].is_running() for it in pods if "redis" in it.containers))
 
         in_background(count_servers)
         yield
@@ -168,6 +168,12 @@ class Release:
         assert may_fail or not errors
         assert may_fail or min(counts) >= servers, f"only {min(counts)} servers ran"
         writer.longest_pause, writer.errors = 0, []
+
+    def apply(self, manifest: Path, tag: str = "redis-8.0") -> None:
+        self.kubectl("apply", "-f", "-", given=re.sub("image: .*", f"image: redis-raft:{tag}", manifest.read_text()))
+
+    def wait_for_rollout(self) -> None:
+        self.kubectl("rollout", "status", "statefulset/redis-raft", "--timeout=8m")
 
     def scale(self, replicas: int) -> None:
         with self.step(f"scale to {replicas}"):
@@ -206,6 +212,7 @@ def check_monitoring(release: Release) -> None:
 
 
 def life(release: Release) -> None:
+    """An upgrade from Redis 7.0 to 8.0, scaling, a lost volume, a drain, the deletion of all pods, and RAFT.RESTORE."""
     for kind in ("ServiceMonitor", "PrometheusRule"):
         plural, schema = f"{kind.lower()}s", {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
         version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
@@ -263,6 +270,7 @@ def life(release: Release) -> None:
 
 
 def disasters(release: Release) -> None:
+    """Shrinking while a pod hangs, the loss of most volumes and of all, and a new release on old volumes."""
     with release.step("install", servers=0):
         release.helm({"image.tag": "redis-8.0"}, "--wait")
         release.start_writer([release.password()])
@@ -428,6 +436,7 @@ def secrets(release: Release) -> None:
 
 
 def witness(release: Release) -> None:
+    """Two pods and a witness lose volumes, recover from the witness alone, and become three pods."""
     with release.step("install two pods and a witness", servers=0):
         release.helm({"image.tag": "redis-8.0", "replicas": 2, "witness.enabled": True}, "--wait")
         release.start_writer([release.password()])
@@ -494,26 +503,152 @@ def groups(release: Release) -> None:
     release.uninstall()
 
 
-def manifest(release: Release) -> None:
-    with release.step("apply packaging/kubernetes.yaml, and restart it", may_fail=True):
-        release.secret("redis-raft", {"password": "secret"})
-        text = re.sub("image: .*", "image: redis-raft:redis-8.0", Path("packaging/kubernetes.yaml").read_text())
-        release.kubectl("apply", "-f", "-", given=text)
-        wait_for("INIT", lambda: release.execute("redis-raft-0", "redis-cli", "-e", "RAFT.CLUSTER", "INIT"))
-        release.start_writer(["secret"])
-        for action in ("status", "restart", "status"):
-            release.kubectl("rollout", action, "statefulset/redis-raft", *["--timeout=8m"] * (action == "status"))
+APPLICATION = """
+apiVersion: v1
+kind: Pod
+metadata: {name: application}
+spec:
+  automountServiceAccountToken: false
+  terminationGracePeriodSeconds: 1
+  securityContext: {runAsNonRoot: true, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
+  containers:
+    - name: application
+      image: redis-raft:redis-8.0
+      securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+      command: [redis-cli, -e, -r, "-1", -i, "0.01", INCR, counter]
+      env: [{name: REDISCLI_AUTH, valueFrom: {secretKeyRef: {name: redis, key: password}}}]
+"""
+
+
+def sidecar(release: Release) -> None:
+    """An application with the lines of the manual in its pod counts on one connection, whichever server dies."""
+    with release.step("install, and start an application with a gateway", servers=0):
+        release.helm({"image.tag": "redis-8.0"}, "--wait")
+        release.start_writer([release.password()])
+        release.settle(3)
+        lines = re.findall("(?s)```yaml\n(initContainers:.*?)```", Path("docs/kubernetes.md").read_text())[0]
+        lines = re.sub("image: .*", "image: redis-raft:redis-8.0", lines)
+        release.kubectl("apply", "-f", "-", given=APPLICATION + textwrap.indent(lines, "  "))
+        pod = wait_for("the application", lambda: release.kubelet.pod(release.namespace, "application"))
+        application, gateway = pod.containers["application"], pod.sidecars["redis"]
+
+    def counts_on() -> None:
+        def replies() -> list[str]:
+            return list(application.log.read_text().split("\n")[:-1])
+
+        before = len(wait_for("a reply", replies))
+        wait_for("further replies", lambda: application.starts > 1 or len(replies()) > before + 20, pause=1)
+        found = replies()
+        assert found == [str(number + 1) for number in range(len(found))], found[-30:]
+        assert (application.starts, gateway.starts) == (1, 1)
+
+    counts_on()
+    sockets = run("ip", "netns", "exec", pod.network, "ss", "-Htn", "not", "dst", "127.0.0.0/8").splitlines()
+    assert {line.split()[4].split(":")[1] for line in sockets} == {"6379"}, "what the NetworkPolicy admits"
+
+    for name in ("redis-0", "redis-1", "redis-2"):
+        with release.step(f"kill the leader {name}", may_fail=True):
+            wait_for("the hand-over", lambda name=name: release.hand_over(name) or release.leader() == name)
+            release.kubelet.pod(release.namespace, name).containers["redis"].send(signal.SIGKILL)
+            counts_on()
+            wait_for("its return", lambda name=name: release.cli("RAFT.HEALTH", "CLUSTER", pod=name))
+    with release.step("give every server a new pod and address"):
+        release.kubectl("rollout", "restart", "statefulset/redis")
+        release.kubectl("rollout", "status", "statefulset/redis", "--timeout=8m")
+        counts_on()
     release.writer.stop()
-    release.kubectl("delete", "-f", "-", given=text)
+    release.kubectl("delete", "pod", "application")
+    release.uninstall()
+
+
+def found_by_hand(release: Release, *commands: str) -> None:
+    for command in commands:
+        wait_for(command, functools.partial(release.execute, "redis-raft-0", "redis-cli", "-e", *command.split()))
+    release.start_writer(["secret"])
+    release.wait_for_rollout()
+
+
+def is_shared(release: Release) -> bool:
+    return "raft_config_shared:yes" in release.execute("redis-raft-1", "redis-cli", "INFO", "raft")
+
+
+def manifest(release: Release) -> None:
+    with release.step(f"apply {MANIFEST}, and restart it", may_fail=True):
+        release.secret("redis-raft", {"password": "secret"})
+        release.apply(MANIFEST)
+        found_by_hand(release, "CONFIG SET raft.share-config yes", "RAFT.CLUSTER INIT")
+        wait_for("shared settings", lambda: is_shared(release))
+        release.kubectl("rollout", "restart", "statefulset/redis-raft")
+        release.wait_for_rollout()
+        assert is_shared(release)
+    release.writer.stop()
+    release.kubectl("delete", "-f", MANIFEST)
+
+
+def seen_by_programs(release: Release, name: str, cli: list[str]) -> dict[tuple[str, str], str]:
+    """The users and the settings of each pod, but for those that docs/upgrading.md names and no client sees."""
+    unseen = {"raft.bootstrap", "raft.log-max-file-size", "raft.log-scrub-rate"}
+    unseen |= {"replicaof", "slaveof", "repl-backlog-size"}  # the module sets these by the node's role
+    unseen |= {"maxclients"}  # and this by the open files that the machine allows
+    seen = {}
+    for pod in (f"{name}-{number}" for number in range(3)):
+        settings = json.loads(release.execute(pod, *cli, "--json", "CONFIG", "GET", "*"))
+        seen |= {(pod, setting): value for setting, value in settings.items() if setting not in unseen}
+        users = release.execute(pod, *cli, "ACL", "LIST").splitlines()
+        seen |= {(pod, "users"): str([user for user in users if not user.startswith("user raft-pod ")])}
+    return seen
+
+
+def upgrades(release: Release) -> None:
+    """From the manifests of 0.2.0 and 0.3.0, and from the chart of 0.3.0. The first also goes back."""
+
+    def assert_unchanged(before: dict[tuple[str, str], str], after: dict[tuple[str, str], str]) -> None:
+        changed = {key: (value, after.get(key)) for key, value in before.items() if after.get(key) != value}
+        assert not changed, changed
+
+    for version in ("0.2.0", "0.3.0"):
+        # The pods of 0.2.0 do not pass a stricter level.
+        old = Release(release.kubelet, f"manifest-{version.replace('.', '-')}", "baseline")
+        with old.step(f"apply the manifest of {version}", may_fail=True):
+            old.secret("redis-raft", {"password": "secret"})
+            old.apply(old.work / version / MANIFEST, version)
+            found_by_hand(old, *["RAFT.CLUSTER INIT"] * (version == "0.3.0"))
+            if version == "0.3.0":
+                wait_for("shared settings", functools.partial(is_shared, old))
+                old.execute("redis-raft-2", "redis-cli", "-e", "ACL", "SETUSER", "by-hand")
+        before = seen_by_programs(old, "redis-raft", ["redis-cli"])
+        with old.step("apply that of today"):
+            old.apply(MANIFEST)
+            old.wait_for_rollout()
+        assert_unchanged(before, seen_by_programs(old, "redis-raft", ["redis-cli"]))
+        assert is_shared(old) == (version == "0.3.0")
+        if version == "0.2.0":
+            with old.step("go back"):
+                old.apply(old.work / version / MANIFEST, version)
+                old.wait_for_rollout()
+        old.writer.stop()
+        old.kubectl("delete", "-f", MANIFEST)
+
+    with release.step("install the chart of 0.3.0", servers=0):
+        release.helm({}, "--wait", chart=release.work / "0.3.0" / CHART)
+        release.start_writer([release.password()])
+        release.settle(3)
+        release.cli("ACL", "SETUSER", "by-hand")
+    before = seen_by_programs(release, "redis", ["/raft/cli"])
+    with release.step("upgrade it"):
+        release.helm({"image.tag": "redis-8.0"}, "--wait")
+        release.settle(3)
+    assert_unchanged(before, seen_by_programs(release, "redis", ["/raft/cli"]))
+    release.writer.stop()
+    release.uninstall()
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (life, disasters, secrets, witness, groups, manifest)}
+    scenarios = {it.__name__: it for it in (life, disasters, secrets, witness, groups, sidecar, manifest, upgrades)}
     work, images, *names = sys.argv[1:]
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")
     kubelet = Kubelet(Plane(Path(work)), Path(images))
-    run("helm", "package", CHART, "--destination", work)
     for name in names or scenarios:
         scenarios[name](Release(kubelet, name))
     print("all scenarios passed")
