@@ -111,8 +111,10 @@ impl Simulation {
         let found = verify(&catalog);
         let covers = |catalog: &Catalog, index| catalog.entries().iter().any(|chain| chain.contains(&index));
         let lost = intact.entries().into_iter().flatten().find(|index| !covers(&catalog, *index));
-        // A crash of release 0.3 may leave a file without its head, so such a file shows only by the entries that are lost.
-        let is_headless = volume.disk.contents_of(Path::new(&path)).len() < HEAD_BYTES;
+        // A crash of release 0.3 may leave a file without its head. Only the other files can show that it is not of 0.3.
+        let files = volume.disk.lengths().into_iter().filter(|(path, _)| first_entry(path).is_some());
+        let is_unseen = how == Damage::Missing || first_entry(&path).is_none() || files.count() == 1;
+        let is_headless = is_unseen && volume.disk.contents_of(Path::new(&path)).len() < HEAD_BYTES;
         let is_followed = |lost: &Index| {
             let mut firsts = volume.disk.lengths().into_iter().filter_map(|(path, _)| first_entry(&path));
             firsts.any(|first| first > *lost)
@@ -124,10 +126,10 @@ impl Simulation {
         }
         let is_told = is_headless || found.iter().any(|line| line.contains(&path));
         assert!(is_told, "K8: {path} is {how:?}, and verification says {found:?}");
-        // An export looks only at the gaps. A file that begins inside the damaged one passes for its successor.
+        // An export looks only at the gaps. A file that begins with or inside the damaged one passes for its successor.
         let is_overlapped = |lost: &Index| {
-            let mut firsts = volume.disk.lengths().into_iter().filter_map(|(path, _)| first_entry(&path));
-            !is_followed(lost) && firsts.any(|first| Some(first) > first_entry(&path))
+            let mut others = volume.disk.lengths().into_iter().filter(|(other, _)| *other != path);
+            !is_followed(lost) && others.any(|(other, _)| first_entry(&other) >= first_entry(&path))
         };
         let lost = lost.filter(|lost| !is_overlapped(lost));
         let shows = |gap: Gap, lost| gap.missing.contains(&lost) || gap.file == Some(path.clone().into());
