@@ -14,6 +14,7 @@ use crate::redis::{nonce_of, Delivery, Reply, Request};
 use crate::simulation::{Event, Simulation};
 use redisraft::link::{Aside, BatchOutcome, Forward, Forwarded};
 use redisraft::model::bridge::{ToLinks, ToMain};
+use redisraft::model::receipts::Tag;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.
@@ -31,7 +32,8 @@ struct Connection {
     /// The number of the last batch, and the origins and numbers of its unanswered requests.
     batch: u64,
     unanswered: VecDeque<(u64, u64)>,
-    is_tagged: bool,
+    /// The client whose batch that is, if it has a tag.
+    tagged: Option<u64>,
     /// When the last bytes so far arrive, in each direction.
     there_us: u64,
     back_us: u64,
@@ -76,7 +78,7 @@ impl Simulation {
                     }
                 }
                 ToLinks::Abandon { client } => {
-                    let has_receipts = |id: &u64| self.forwarders.connections[id].is_tagged;
+                    let has_receipts = |id: &u64| self.forwarders.connections[id].tagged.is_some();
                     if let Some(id) = self.forwarders.of_client(from, client).filter(has_receipts) {
                         self.break_forwarder(id);
                     }
@@ -101,7 +103,8 @@ impl Simulation {
         let connection = connections.get_mut(&id).expect("it was found or made");
         assert!(connection.unanswered.is_empty(), "P2: a client has one batch under way");
         let mut first: Vec<Request> = batch.commands.iter().map(|command| Request::decode(command)).collect();
-        (connection.batch, connection.is_tagged) = (batch.number, batch.tag.is_some());
+        let tag = batch.tag.as_ref().map(|tag| Tag::parse(tag).expect("a tag"));
+        (connection.batch, connection.tagged) = (batch.number, tag.map(|tag| tag.name.client));
         connection.unanswered = first.iter().map(|request| (request.origin, request.number)).collect();
         let (host, life) = connection.to;
         if self.network.is_cut(from.0, host) {
@@ -159,7 +162,7 @@ impl Simulation {
             address,
             batch: 0,
             unanswered: VecDeque::new(),
-            is_tagged: false,
+            tagged: None,
             there_us: 0,
             back_us: 0,
         };
@@ -203,14 +206,17 @@ impl Simulation {
     pub fn break_forwarder(&mut self, id: u64) {
         let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
         let unanswered = std::mem::take(&mut connection.unanswered);
-        let Connection { from, client, batch, is_tagged, .. } = *connection;
+        let Connection { from, client, batch, tagged, .. } = *connection;
         self.close_forwarder(id);
         if unanswered.is_empty() {
             return;
         }
         coverage::mark("forwarded command of unknown outcome");
-        if !is_tagged {
+        let Some(owner) = tagged else {
             return self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
+        };
+        if let Some(process) = self.machines[from.0].process_of(from.1) {
+            process.server.count_loss(owner);
         }
         for (origin, number) in unanswered {
             match self.plan.group {

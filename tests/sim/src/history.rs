@@ -17,8 +17,8 @@ pub struct History {
     /// The requests that were lost with a connection between two nodes. Such a one may run again if it has had no effect on
     /// the log, and only the order of the operations can tell that.
     in_doubt: BTreeSet<(u64, u64)>,
-    /// The connections of clients for which a leader could not have logged a reply in the turn of its command.
-    unlogged: BTreeSet<u64>,
+    /// The requests whose replies a leader did not have to log with their effects.
+    unlogged: BTreeSet<(u64, u64)>,
 }
 
 impl History {
@@ -41,13 +41,16 @@ impl History {
         self.settled.remove(&(origin, number));
     }
 
-    pub fn note_unlogged(&mut self, origin: u64) {
-        self.unlogged.insert(origin);
+    pub fn note_unlogged(&mut self, requests: Vec<(u64, u64)>) {
+        self.unlogged.extend(requests);
     }
 
     /// Forwarding has disconnected a client for lack of a reply in the log.
-    pub fn lacked_reply(&self, origin: u64) {
-        assert!(self.unlogged.contains(&origin), "P9: the client of connection {origin} is not answered");
+    pub fn lacked_reply(&self, origin: u64, unanswered: &[u64]) {
+        assert!(
+            unanswered.iter().any(|number| self.unlogged.contains(&(origin, *number))),
+            "P9: the requests {unanswered:?} of connection {origin} are not answered, and have met no bound"
+        );
     }
 
     /// The client was told that the request was not executed.

@@ -30,6 +30,8 @@
 //! * Synced data is there after a restart. Each batch is released or failed exactly once.
 //! * The clients' history is linearizable. The requests of a connection are executed at most once, in order, and never
 //!   if the client is told that they were not.
+//! * Forwarding disconnects a client only at the bounds of docs/forwarding.md (`redis/receipts.rs`). A transaction that
+//!   cannot be continued is not judged.
 //! * The seeds of `raft.seeds` found at most one cluster.
 //! * The cluster converges after the faults (`liveness.rs`). The file of each feature has further checks.
 //!

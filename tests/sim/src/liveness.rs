@@ -32,7 +32,14 @@ impl Simulation {
         self.to_audit = (0..=self.last_write).collect();
         self.clients.push(Client::new());
         self.queue.after(0, Event::Audit);
-        self.run_until(healed_us + CONVERGE_US, |simulation| simulation.unfinished().is_none());
+        // Tight bounds let a subscriber have a few bytes for each commit, so it gets more time while its backlog shrinks.
+        for periods in 1.. {
+            let backlog = self.subscribers_backlog();
+            self.run_until(healed_us + periods * CONVERGE_US, |simulation| simulation.unfinished().is_none());
+            if self.unfinished().is_none() || !(1..backlog).contains(&self.subscribers_backlog()) {
+                break;
+            }
+        }
         if let Some(missing) = self.unfinished() {
             panic!("no convergence within {CONVERGE_US} us after healing: {missing}\n{}", self.describe());
         }
@@ -43,6 +50,14 @@ impl Simulation {
         self.await_backups();
         self.plant_difference();
         self.tempt_leader();
+    }
+
+    fn subscribers_backlog(&self) -> usize {
+        self.machines
+            .iter()
+            .flat_map(|machine| &machine.process)
+            .map(|it| it.server.subscriber_backlog())
+            .sum()
     }
 
     pub fn heal(&mut self) {

@@ -731,8 +731,8 @@ impl Simulation {
             self.judge.shared.check_fed(applied.index, version);
             self.note(applied.digest);
         }
-        outcome.unlogged.into_iter().for_each(|origin| self.history.note_unlogged(origin));
-        outcome.lacked_reply.into_iter().for_each(|origin| self.history.lacked_reply(origin));
+        self.history.note_unlogged(outcome.unlogged);
+        outcome.lacked_reply.iter().for_each(|(origin, numbers)| self.history.lacked_reply(*origin, numbers));
         for (origin, number) in outcome.executed {
             match self.plan.group {
                 Some(_) => self.visitors.notices.push((host, Notice::Executed { origin, number })),

@@ -14,7 +14,6 @@ use redisraft::server::dispatch::Admits;
 use redisraft::server::forwarding::{
     self, Call, Copies, Description, Effect, Fact, Forwarding, Handles, Route,
 };
-use redisraft::server::gate::Moment;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +24,10 @@ pub struct Proxy {
     pub copies: Copies,
     /// The node has been given a snapshot in the place of entries.
     pub has_skipped_entries: bool,
+    /// Some member may run a release without receipts.
+    pub is_mixed: bool,
+    /// The last turn in which a command waited and no leader was heard.
+    pub leaderless_us: u64,
     /// The client whose command is running.
     caller: u64,
     /// A command waits for the end of a turn.
@@ -37,6 +40,10 @@ pub struct Proxy {
 }
 
 impl Proxy {
+    pub fn new(is_mixed: bool) -> Proxy {
+        Proxy { is_mixed, ..Proxy::default() }
+    }
+
     pub fn deadline_us(&self) -> u64 {
         self.timer_us.into_iter().chain(self.draining_until_us).min().unwrap_or(u64::MAX)
     }
@@ -95,7 +102,7 @@ impl Server {
         match (route, self.connections.get_mut(&id)) {
             (None, _) => return false,
             (Some(Route::Taken), None) => {}
-            (Some(Route::Taken), Some(connection)) => connection.forwarded.push_back(request.number),
+            (Some(Route::Taken), Some(connection)) => connection.forwarded.push_back((request.number, 0)),
             (Some(Route::Refused(error)), Some(connection)) if error.ends_with(&nonce_of(id)) => {
                 if self.gate.is_open() {
                     coverage::mark("forwarded command fenced off by a leader");
@@ -125,6 +132,10 @@ impl Server {
             for id in std::mem::take(&mut host.server.proxy.doomed) {
                 follower.disconnect(host, id);
             }
+            let is_leaderless = |status: &Status| status.leader_id.is_none() || status.leader_is_silent;
+            if follower.outstanding() > 0 && is_leaderless(&host.turn.bridge.status()) {
+                host.server.proxy.leaderless_us = now_us;
+            }
             follower.end_turn(host);
             let counts = [
                 (&follower.recovered, "reply taken from the log"),
@@ -142,7 +153,7 @@ impl Server {
     fn numbered(&mut self, id: u64, replies: &[u8]) -> Vec<(u64, Reply)> {
         let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
         let number = |line| {
-            (connection.forwarded.pop_front().expect("P2: a reply has a request"), Reply::decode(line))
+            (connection.forwarded.pop_front().expect("P2: a reply has a request").0, Reply::decode(line))
         };
         let replies: Vec<_> =
             std::str::from_utf8(replies).expect("replies are text").lines().map(number).collect();
@@ -215,9 +226,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             Effect::Append(id, note) if note.starts_with(b"-NOTE") => {
                 server.reply(id, 0, Reply::Aside(String::from_utf8_lossy(&note[1..]).trim_end().into()))
             }
-            Effect::Flush(id) => {
-                server.write_to(id..=id, Moment { offset: server.stream.offset, is_yielding: false }, turn)
-            }
+            Effect::Flush(id) => server.flush(id, turn),
             Effect::Log(word) => server.stream.propagate(0, &[b"PING", word]),
             Effect::DiscardTransaction(id) => {
                 coverage::mark("transaction adopted by forwarding");

@@ -37,8 +37,6 @@ pub struct Output {
     /// The server has stopped trying to write, or polling for input, until the gate says otherwise.
     is_refused: bool,
     pub is_parked: bool,
-    /// The last attempt to write has left bytes.
-    was_hindered: bool,
     /// The client reads no released bytes until then.
     unread_until_us: u64,
 }
@@ -72,9 +70,10 @@ impl Output {
         self.written < self.produced || !self.reserved.is_empty()
     }
 
-    /// Whether the server has tried to write some output, and could not.
-    pub fn is_stuck(&self) -> bool {
-        self.written < self.produced && self.was_hindered
+    /// The numbers of the requests whose replies the server has not written as a whole.
+    fn unwritten(&self) -> impl Iterator<Item = u64> + '_ {
+        let written = self.written / REPLY_BYTES - self.sent / REPLY_BYTES;
+        self.replies.range(written as usize..).map(|(number, _)| *number)
     }
 
     pub fn can_write(&self) -> bool {
@@ -121,7 +120,21 @@ impl Server {
         assert!(kept <= self.limits.total(connections), "B5: the gate keeps {kept} bytes");
     }
 
-    pub(super) fn write_to(&mut self, ids: impl RangeBounds<u64>, moment: Moment, turn: &mut Turn) {
+    /// The server writes to a node for a receipt. Only a gate that keeps as much as it may excuses a reply that stays.
+    pub(super) fn flush(&mut self, id: u64, turn: &mut Turn) {
+        self.connections.get_mut(&id).expect("it has replies").output.is_refused = false;
+        self.gate.begin_flush(client(id));
+        self.write_to(id..=id, Moment { offset: self.stream.offset, is_yielding: false }, turn);
+        self.gate.end_flush(client(id));
+        if self.gate.kept_bytes() >= self.limits.per_client {
+            let connection = &self.connections[&id];
+            turn.outcome
+                .unlogged
+                .extend(connection.output.unwritten().map(|number| (connection.serves, number)));
+        }
+    }
+
+    fn write_to(&mut self, ids: impl RangeBounds<u64>, moment: Moment, turn: &mut Turn) {
         // The server protects the caller of a slow script.
         let protected = self.script.as_ref().map(|script| script.caller);
         for (id, connection) in self.connections.range_mut(ids).filter(|(id, _)| Some(**id) != protected) {
@@ -147,7 +160,6 @@ impl Server {
                     }
                 }
             }
-            output.was_hindered = output.written < output.produced;
         }
     }
 
@@ -245,10 +257,15 @@ impl Server {
         }
     }
 
+    /// The bytes that have not reached the subscriber.
+    pub fn subscriber_backlog(&self) -> usize {
+        self.subscriber.as_ref().map_or(0, Subscriber::backlog)
+    }
+
     /// A connection that waits for the server. One whose client has given up counts too: nobody would ever free it.
     pub fn neglected_connection(&self) -> Option<u64> {
         let client = self.connections.iter().find(|(_, one)| one.output.is_neglected()).map(|(id, _)| *id);
-        client.or(self.subscriber.as_ref().is_some_and(Subscriber::is_waiting).then_some(SUBSCRIBER))
+        client.or((self.subscriber_backlog() > 0).then_some(SUBSCRIBER))
     }
 
     /// Takes sockets out of the event loop and puts them back, as the gate asks. Closes those that it has given up.

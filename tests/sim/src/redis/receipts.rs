@@ -12,8 +12,11 @@ use redisraft::model::receipts::{BatchName, Logged, Tag};
 use redisraft::model::touched::name_of;
 use redisraft::server::forwarding::{Disconnect, OwnTransactions, SINCE};
 
-/// When nothing is wrong any more, the log tells the outcome of a command within this time.
+/// When nothing is wrong any more and a leader is heard, the log tells the outcome of a command within this time.
 const MAX_DOUBT_US: u64 = 5_000_000;
+
+/// A client is disconnected when the connection of one command was lost so often.
+const MAX_LOSSES: u32 = 4;
 
 pub fn nonce_of(connection: u64) -> String {
     format!("nonce-{connection}")
@@ -106,8 +109,13 @@ impl Server {
     pub(super) fn log_receipts(&mut self, turn: &mut Turn) {
         self.forwarding(turn, |all, host| all.nodes.end_turn(host));
         let nodes = self.connections.iter().filter(|(id, _)| self.proxy.forwarding.nodes.has(**id));
-        let stuck = nodes.filter(|(_, one)| one.output.is_stuck() || !one.is_read());
-        turn.outcome.unlogged.extend(stuck.map(|(_, one)| one.serves));
+        turn.outcome.unlogged.extend(nodes.filter_map(|(_, one)| one.postponed_request()));
+    }
+
+    /// A connection to the leader is lost with a batch of this client.
+    pub fn count_loss(&mut self, id: u64) {
+        let unanswered = self.connections.get_mut(&id).into_iter().flat_map(|one| &mut one.forwarded);
+        unanswered.for_each(|(_, losses)| *losses += 1);
     }
 
     pub(super) fn take_logged(&mut self, logged: Vec<Logged>, turn: &mut Turn) {
@@ -117,6 +125,7 @@ impl Server {
 
     /// A command of a surviving node's client is answered, but for the bounds that the manual states.
     pub(super) fn judge_disconnection(&self, id: u64, reason: Disconnect, turn: &mut Turn) {
+        let Some(connection) = self.connections.get(&id) else { return };
         match reason {
             Disconnect::Gap => {
                 coverage::mark("doubt ended by a gap");
@@ -127,18 +136,26 @@ impl Server {
             }
             Disconnect::NoReply => {
                 coverage::mark("doubt ended without a reply");
-                turn.outcome.lacked_reply.extend(self.connections.get(&id).map(|one| one.serves));
+                let unanswered = connection.forwarded.iter().map(|(number, _)| *number);
+                turn.outcome.lacked_reply.push((id, unanswered.collect()));
             }
             Disconnect::TimedOut => {
                 coverage::mark("doubt ended by its time");
-                let is_late = self.healed_us.is_some_and(|at_us| turn.now_us > at_us + MAX_DOUBT_US);
+                // The operator needs seconds to sort out copies, and there may be no leader until then.
+                let sound_us = self.healed_us.map(|at_us| at_us.max(self.proxy.leaderless_us));
+                let is_late = sound_us.is_some_and(|at_us| turn.now_us > at_us + MAX_DOUBT_US);
                 assert!(!is_late, "client {id} stays in doubt, and nothing is wrong");
             }
-            Disconnect::NoReceipts
-            | Disconnect::Busy
-            | Disconnect::Repeated
-            | Disconnect::Shutdown
-            | Disconnect::Transaction => {}
+            Disconnect::NoReceipts => {
+                assert!(self.proxy.is_mixed, "client {id} is not answered, and all members give receipts")
+            }
+            Disconnect::Busy => assert!(self.is_busy(), "client {id} is not answered, and no script is slow"),
+            Disconnect::Repeated => {
+                let losses = connection.forwarded.front().map_or(0, |(_, losses)| *losses);
+                assert!(losses >= MAX_LOSSES, "client {id} is given up after {losses} lost connections");
+            }
+            Disconnect::Shutdown => panic!("client {id} is not answered, and waits for no key"),
+            Disconnect::Transaction => {}
         }
     }
 }

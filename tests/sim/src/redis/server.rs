@@ -69,10 +69,10 @@ pub struct Outcome {
     pub applied: Vec<Applied>,
     /// The origins and numbers of the requests that were executed.
     pub executed: Vec<(u64, u64)>,
-    /// The connections of clients whose forwarded commands this leader could not give a whole receipt, and of those that
-    /// this node has disconnected for that.
-    pub unlogged: Vec<u64>,
-    pub lacked_reply: Vec<u64>,
+    /// The same for the forwarded requests whose replies this leader need not log, by the bounds of the manual.
+    pub unlogged: Vec<(u64, u64)>,
+    /// The clients that this node has disconnected for lack of a logged reply, each with its unanswered requests.
+    pub lacked_reply: Vec<(u64, Vec<u64>)>,
     pub notices: Vec<Notice>,
     /// The server has forked.
     pub child: Option<Child>,
@@ -104,8 +104,8 @@ pub(super) struct Connection {
     /// The commands since `MULTI`, and whether one was refused.
     pub queue: Option<Vec<Filtered>>,
     pub is_spoiled: bool,
-    /// The numbers of the requests that forwarding has taken and not answered.
-    pub forwarded: VecDeque<u64>,
+    /// The numbers of the requests that forwarding has taken and not answered, each with the connections that were lost since.
+    pub forwarded: VecDeque<(u64, u32)>,
     /// Forwarding has blocked it.
     pub is_forwarding: bool,
     /// Waits for a leader, or at a fence, with this request until this time.
@@ -132,6 +132,12 @@ impl Connection {
             || self.reads_changes.is_some()
             || self.ticket.is_some()
             || self.is_forwarding
+    }
+
+    /// The origin and number of the request that a pause holds back.
+    pub(super) fn postponed_request(&self) -> Option<(u64, u64)> {
+        let request = self.postponed.as_ref().or(self.paused.as_ref().map(|command| &command.request))?;
+        Some((request.origin, request.number))
     }
 
     /// Whether the server takes its next request.
@@ -242,7 +248,7 @@ impl Server {
             saver: Saver::default(),
             users: Default::default(),
             reads: Reads::default(),
-            proxy: Proxy::default(),
+            proxy: Proxy::new(plan.has(Feature::Upgrade)),
             clients,
             group,
             calls,
@@ -651,8 +657,7 @@ impl Server {
             return subscriber.disconnect();
         }
         self.freed.push(id);
-        let is_unanswered = |one: &&Connection| one.output.has_replies() || !one.is_read();
-        turn.outcome.unlogged.extend(self.connections.get(&id).filter(is_unanswered).map(|one| one.serves));
+        turn.outcome.unlogged.extend(self.connections.get(&id).and_then(Connection::postponed_request));
         if self.connections.remove(&id).is_some_and(|connection| !connection.closed) {
             turn.outcome.deliveries.push(Delivery::Closed { connection: id });
         }

@@ -40,8 +40,8 @@ impl Subscriber {
         self.has_replies() && !self.is_refused
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.output.is_empty()
+    pub(super) fn backlog(&self) -> usize {
+        self.output.len()
     }
 
     /// It connects again in the next turn.
