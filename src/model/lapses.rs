@@ -69,6 +69,8 @@ impl Cause {
     /// Reads the name of a command of `bytes` bytes. A long one has no cause, as the capture passes it on unseen.
     #[inline]
     pub fn of(name: &[u8], bytes: usize) -> Option<Cause> {
+        // The capture asks for every effect, and the last letter rules out nearly all.
+        name.last().filter(|letter| matches!(letter, b'L' | b'K'))?;
         let known = SPELLINGS.iter().find(|(spelling, _)| *spelling == name);
         known.filter(|_| bytes <= LONG_COMMAND_BYTES).map(|(_, cause)| *cause)
     }

@@ -425,14 +425,19 @@ impl Capture {
         })
     }
 
+    #[inline(always)]
     fn is_move(&self, command: &[u8], args: &[Range<usize>]) -> bool {
         let [name, key, ..] = args else { return false };
-        self.stream_db == 0 && self.hidden.is_move(&command[name.clone()], &command[key.clone()])
+        self.stream_db == 0
+            && !self.hidden.is_empty()
+            && self.hidden.is_move(&command[name.clone()], &command[key.clone()])
     }
 
     fn append(&mut self, command: &[u8], is_move: bool) {
-        self.mark_move(is_move);
-        self.select(self.stream_db);
+        if is_move != self.in_move || self.stream_db != self.entry_db {
+            self.mark_move(is_move);
+            self.select(self.stream_db);
+        }
         self.make_room(command.len());
         self.entry.extend_from_slice(command);
     }

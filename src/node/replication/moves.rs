@@ -37,13 +37,13 @@ impl HiddenSlots {
         Some(HiddenSlots(runs.iter().map(|[first, last]| (*first, *last)).collect()))
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether this effect in database 0 belongs to a move.
-    #[inline]
     pub fn is_move(&self, name: &[u8], key: &[u8]) -> bool {
-        if self.0.is_empty()
-            || key.starts_with(OWN_PREFIX)
-            || !WRITES.iter().any(|it| name.eq_ignore_ascii_case(it))
-        {
+        if key.starts_with(OWN_PREFIX) || !WRITES.iter().any(|it| name.eq_ignore_ascii_case(it)) {
             return false;
         }
         let slot = key_slot(key);
