@@ -50,12 +50,12 @@ pub fn connected(state: &Serving, client: u64) {
 }
 
 /// Notes a client's command before the server runs it. Returns whether it was replaced by a refusal.
-#[inline]
-pub fn refuse_or_note(state: &Serving, command: &Filtered) -> bool {
-    let Some(name) = command.word(0) else { return false };
-    if !Attempt::is_made_by(name) && state.logins.borrow().are_confirmed() {
-        return false;
-    }
+#[inline(always)]
+pub fn refuse_or_note(state: &Serving, command: &Filtered, name: &[u8]) -> bool {
+    (Attempt::is_made_by(name) || !state.logins.borrow().are_confirmed()) && is_refused(state, command, name)
+}
+
+fn is_refused(state: &Serving, command: &Filtered, name: &[u8]) -> bool {
     // Redis 7.0 may not have shown yet where it keeps the sender. It points to no other client now.
     if !sender::is_known() && !state.is_in_command() {
         state.logins.borrow().clients().for_each(sender::learn);

@@ -34,6 +34,7 @@ impl Pause {
     }
 
     /// The client has sent another command, so a postponed one has run. Or it has disconnected.
+    #[inline]
     pub fn forget(&self, client: u64) {
         if self.has_commands() {
             self.postponed.borrow_mut().remove(client);

@@ -8,8 +8,9 @@ use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
 use crate::redis::views::topology;
-use crate::server::commands::Class;
-use crate::server::dispatch::{local, Fact};
+use crate::server::clients::Client;
+use crate::server::commands::{Class, Known};
+use crate::server::dispatch::{self, local, Fact};
 use crate::server::{refusals, scripts};
 use crate::views::replication::changes_info;
 
@@ -51,6 +52,24 @@ pub fn is(
         Fact::Blocks => state.table.borrow().blocks(&words()),
         Fact::IsServedByTime => state.table.borrow().is_served_by_time(&words()),
     }
+}
+
+/// See [`dispatch::is_ordinary`]. It is inlined so that each fact costs no more than its own arm of [`is`].
+#[inline(always)]
+pub fn is_ordinary(
+    state: &'static Serving,
+    command: &Filtered,
+    known: &Known,
+    id: Option<u64>,
+    record: &Client,
+) -> bool {
+    dispatch::is_ordinary(
+        known,
+        record,
+        state.gate.admits(),
+        #[inline(always)]
+        |fact| is(state, command, known.class, id, fact),
+    )
 }
 
 pub fn of_local(module: &MainThread, command: &Filtered, fact: local::Fact) -> bool {

@@ -94,9 +94,14 @@ pub fn run(command: &mut Filtered) {
         of_feed(module, command);
         return filter.seen.set((command.identity(), true));
     }
-    take_tag(state, command);
-    let Some(name) = command.word(0) else { return };
-    if refuses_guest(state, command) || logins::refuse_or_note(state, command) {
+    // Each word that is fetched costs two calls of the server.
+    let name = if is_tag(name) {
+        take_tag(state, command);
+        command.word(0).unwrap_or_default()
+    } else {
+        name
+    };
+    if refuses_guest(state, command) || logins::refuse_or_note(state, command, name) {
         return filter.seen.set((command.identity(), true));
     }
     let count = command.count();
@@ -127,6 +132,15 @@ pub fn run(command: &mut Filtered) {
         .map_or(Ok(Pass::AsItIs), |(id, record)| slots::arrives(state, command, &known, id, record));
     let is_withheld =
         id.is_some_and(|id| wind_down::arrives(state, id, &known, || command.word(1).unwrap_or_default()));
+    let is_unclaimed = claim.is_none() && outcome == Ok(Pass::AsItIs) && !is_withheld;
+    let is_ordinary = |record| facts::is_ordinary(state, command, &known, id, record);
+    if let Some(client) = client.filter(|_| is_unclaimed && record.as_ref().is_some_and(is_ordinary)) {
+        let hold = |shows, keys: &[u64]| state.gate.hold(client, shows, keys);
+        return match with_shown(state, command, &known, known.shows, hold) {
+            true => filter.seen.set((command.identity(), true)),
+            false => ignore(command),
+        };
+    }
     let verdict = dispatch(&known, record.as_ref(), admits, |fact| match fact {
         Fact::IsStopped => outcome.is_err(),
         Fact::IsAdapted => outcome == Ok(Pass::Adapted),
@@ -162,8 +176,13 @@ pub fn run(command: &mut Filtered) {
 }
 
 #[inline]
+fn is_tag(word: &[u8]) -> bool {
+    word.starts_with(Tag::PREFIX.as_bytes())
+}
+
+/// Takes the tag off a command of a forwarding node.
 fn take_tag(state: &'static Serving, command: &mut Filtered) {
-    let Some(word) = command.word(0).filter(|word| word.starts_with(Tag::PREFIX.as_bytes())) else { return };
+    let word = command.word(0).unwrap_or_default();
     let client = command.sender().and_then(output::at_gate);
     if client.is_some_and(|client| state.forwarding.nodes.take_tag(&forwarding::host(state), client, word)) {
         command.delete(0);
@@ -171,7 +190,7 @@ fn take_tag(state: &'static Serving, command: &mut Filtered) {
 }
 
 /// Wraps the command of a client beyond `maxclients`, unless it may run. Returns whether it has.
-#[inline]
+#[inline(always)]
 fn refuses_guest(state: &Serving, command: &Filtered) -> bool {
     let is_refused = !state.guests.is_empty()
         && command.sender().is_some_and(|client| state.guests.refuse(client.id(), |at| command.word(at)));
@@ -235,14 +254,25 @@ fn rewrite(module: &MainThread, command: &mut Filtered, class: Class, verdict: V
     command.count() > count
 }
 
-/// Reports a client's command to the gate. Returns `false` if the command must not run.
-#[inline]
-fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verdict: Verdict) -> bool {
+/// Runs `then` with what the command shows, and the hashes of these keys.
+#[inline(always)]
+fn with_shown(
+    state: &Serving,
+    command: &Filtered,
+    known: &Known,
+    shows: Shows,
+    then: impl FnOnce(Shows, &[u64]) -> bool,
+) -> bool {
     let word = |at| command.get(at).expect("a position below the count");
-    let shown = |shows, then: &dyn Fn(Shows, &[u64]) -> bool| match shows {
+    match shows {
         Shows::Keys => data::with_keys(state.context, known, command.count(), word, then),
         _ => then(shows, &[]),
-    };
+    }
+}
+
+/// Reports a client's command to the gate. Returns `false` if the command must not run.
+fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verdict: Verdict) -> bool {
+    let shown = |shows, then: &dyn Fn(Shows, &[u64]) -> bool| with_shown(state, command, known, shows, then);
     match verdict {
         Verdict::Native(shows) => shown(shows, &|shows, keys| state.gate.hold(client, shows, keys)),
         Verdict::Blocks(shows) => {
@@ -350,13 +380,15 @@ fn is_inside(state: &Serving, command: &Filtered, was_seen: bool) -> bool {
 
 /// Decides on a client's command that [`run`] does not see, because another yields inside the module.
 fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
-    take_tag(module.serving, command);
-    if refuses_guest(module.serving, command) || logins::refuse_or_note(module.serving, command) {
+    if command.word(0).is_some_and(is_tag) {
+        take_tag(module.serving, command);
+    }
+    let name = command.word(0).unwrap_or_default();
+    if refuses_guest(module.serving, command) || logins::refuse_or_note(module.serving, command, name) {
         return;
     }
     let (state, known) = (module.serving, module.serving.look_up(&command.words()));
-    state.tracking.trackers.borrow_mut().arrives(client.id(), command.word(0).unwrap_or_default(), || false);
-    let name = command.word(0).unwrap_or_default();
+    state.tracking.trackers.borrow_mut().arrives(client.id(), name, || false);
     state.forwarding.came_while_busy(&mut forwarding::host(state), client.id(), name, known.class);
     let outcome = slots::arrives(state, command, &known, client.id(), &state.clients.get(client.id()));
     let verdict = while_busy(&known, |fact| match fact {

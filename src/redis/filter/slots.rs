@@ -9,7 +9,7 @@ use crate::server::commands::Known;
 use crate::server::slots::check::{is_checked_on_arrival, CheckOutcome, Pass, Stop};
 use crate::server::slots::span::Span;
 
-#[inline]
+#[inline(always)]
 pub fn arrives(state: &Serving, command: &Filtered, known: &Known, id: u64, record: &Client) -> CheckOutcome {
     // The cluster may be a group by the time of `EXEC`.
     if record.transaction.is_some() && known.rule.is_some() && !state.slots.is_group() {

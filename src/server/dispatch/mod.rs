@@ -161,6 +161,18 @@ pub fn dispatch(
     }
 }
 
+/// A shortcut for most commands of a leader's clients. If it holds, and neither forwarding, a slot nor a hand-over claims the
+/// command, then [`dispatch`] would leave the command to the server, and [`postponed`] would return `None`.
+#[inline(always)]
+pub fn is_ordinary(command: &Known, client: &Client, admits: Admits, is: impl Fn(Fact) -> bool) -> bool {
+    command.is_plain
+        && !command.may_need_plan
+        && client.transaction.is_none()
+        && admits == Admits::All
+        && is(Fact::ShowsSenders)
+        && !(is(Fact::IsImporting) || is(Fact::IsBusy) || is(Fact::IsPaused))
+}
+
 /// A node that does not lead answers as a replica of a Redis Cluster does: the first command that needs the leader aborts
 /// the transaction, and the module answers up to its end.
 fn aborted(command: &Known, client: &Client, admits: Admits, is: impl Fn(Fact) -> bool) -> Option<Verdict> {

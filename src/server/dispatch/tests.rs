@@ -178,6 +178,31 @@ fn all_combinations_keep_the_invariants_for_a_command_that_arrives() {
 }
 
 #[test]
+fn the_shortcut_for_ordinary_commands_agrees_with_the_full_decision() {
+    let (claims, mut seen) =
+        ([Fact::IsForwarded, Fact::IsStopped, Fact::IsAdapted, Fact::IsWithheld], Vec::new());
+    for (line, known) in commands() {
+        if seen.contains(&known) {
+            continue;
+        }
+        seen.push(known);
+        for (client, admits) in clients().into_iter().flat_map(|client| ADMITS.map(|admits| (client, admits)))
+        {
+            for_all_facts((&line, client, admits), |is| {
+                if !is_ordinary(&known, &client, admits, is) || claims.into_iter().any(is) {
+                    return Ok(());
+                }
+                check(dispatch(&known, Some(&client), admits, is) == Verdict::Native(known.shows), "D1")?;
+                check(postponed(&known, &client, admits, is, || 0).is_none(), "D2")
+            });
+        }
+    }
+    for name in ["get", "set"] {
+        assert!(is_ordinary(&named(name), &Client::default(), Admits::All, |fact| fact == Fact::ShowsSenders));
+    }
+}
+
+#[test]
 fn all_combinations_keep_the_invariants_for_exec() {
     let forms = [(named("exec"), false), (named("exec"), true), (Known::UNKNOWN, true)];
     for (client, admits) in clients().into_iter().flat_map(|client| ADMITS.map(|admits| (client, admits))) {

@@ -60,6 +60,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// Whether the client is a forwarding node.
+    #[inline]
     pub fn has(&self, client: u64) -> bool {
         self.connections.borrow().contains_key(&client)
     }

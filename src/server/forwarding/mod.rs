@@ -116,7 +116,26 @@ impl<H: Handles> Forwarding<H> {
     }
 
     /// The word that the filter must put before this command, if forwarding needs one.
+    #[inline(always)]
     pub fn claim<'w>(
+        &self,
+        host: &mut impl Host<H>,
+        client: impl Fn() -> Option<u64>,
+        name: &[u8],
+        second: impl Fn() -> Option<&'w [u8]>,
+        class: Class,
+    ) -> Option<Word> {
+        // The reads and writes of a leader's own clients end here.
+        let is_unconcerned = matches!(class, Class::Read | Class::Write)
+            && self.follower.clients.borrow().is_empty()
+            && !client().is_some_and(|id| self.nodes.has(id));
+        if is_unconcerned {
+            return None;
+        }
+        self.examine(host, client, name, second, class)
+    }
+
+    fn examine<'w>(
         &self,
         host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
