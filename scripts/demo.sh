@@ -127,9 +127,9 @@ grow_to_two_groups() {
 
     title "Four clients write without pause, while half of the slots move"
     start_writers count_in_many_keys
-    wait_for_more 800
+    wait_for_more 400
     show redis-cli -e -c -p "$a" RAFT.SLOTS BALANCE WAIT
-    wait_for_more 800
+    wait_for_more 400
     stop_writers
     show redis-cli -p "$a" RAFT.GROUP LIST
 

@@ -94,7 +94,7 @@ pub fn close_inherited_files() {
 }
 
 pub enum Side {
-    /// The child is ready, or has ended with this code.
+    /// Success if the child is ready. Otherwise it has ended, and has said why.
     Parent(ExitCode),
     Child(WaitingParent),
 }
@@ -113,10 +113,8 @@ pub fn fork_into_background(signals: &Signals) -> io::Result<Side> {
     } else if reader.read(&mut [0])? == 1 {
         return Ok(Side::Parent(ExitCode::SUCCESS));
     }
-    Ok(Side::Parent(match waitpid(child, None)? {
-        WaitStatus::Exited(_, code) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
-        _ => ExitCode::FAILURE,
-    }))
+    waitpid(child, None)?;
+    Ok(Side::Parent(ExitCode::FAILURE))
 }
 
 pub struct WaitingParent(PipeWriter);
