@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
+
 from conftest import Sandbox
 
 
