@@ -19,6 +19,8 @@ pub enum Circumstance {
     Cut(usize, usize),
     RunsFormerRelease(usize),
     SlowScript,
+    /// `CLIENT PAUSE`, for a second at most.
+    PauseBegins,
     Reload,
     BadDisk,
     PasswordChanges,

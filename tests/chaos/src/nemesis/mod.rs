@@ -415,6 +415,7 @@ impl<'a> Nemesis<'a> {
             Fault::PauseClients(pause_ms, paused) => {
                 let mode = if paused == Paused::Writes { "WRITE" } else { "ALL" };
                 self.errand(self.leader(), &["CLIENT", "PAUSE", &pause_ms.to_string(), mode], "OK", PAUSES);
+                self.during_errand(Circumstance::PauseBegins);
                 Some(Undo::Nothing)
             }
             Fault::Reload | Fault::LoadLog => {

@@ -7,7 +7,7 @@ use redisraft::server::forwarding::Disconnect;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
 use redisraft_chaos::judges::patient::work::Queue;
-use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, RunsFormerRelease, SlowScript};
+use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, RunsFormerRelease, SlowScript};
 
 const CLOSED: Mishap = Mishap::Closed { in_transaction: false };
 
@@ -94,6 +94,13 @@ fn only_a_snapshot_of_a_new_leader_excuses_a_needless_nil() {
     assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Compacts(2), 18_000, 18_020)]));
     assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Compacts(1), 14_000, 14_020)]));
     assert!(!is_excused(Mishap::Nil, 5_000, &[(Leads(1), 0, 30_000), compacts]));
+}
+
+#[test]
+fn only_a_pause_of_clients_excuses_a_receipt_without_a_reply() {
+    let (reason, pause) = (Disconnect::NoReply.to_string(), [(PauseBegins, 19_500, 19_520)]);
+    assert!(is_excused_with(&[&reason], CLOSED, 100, &pause));
+    assert!(!is_excused_with(&[&reason], CLOSED, 100, &[]) && !is_excused(CLOSED, 100, &pause));
 }
 
 #[test]

@@ -9,6 +9,7 @@
 //! | | it was cut off from the leader, or nobody was served, for `raft.leader-wait-ms`; for a closing outside a transaction, 10 s longer |
 //! | | the password was being changed, or forwarding was turned off |
 //! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts |
+//! | a closed connection | clients were paused, and its node says that the log lacks the reply |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
@@ -177,6 +178,9 @@ impl Knowledge<'_> {
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
             // The gate of release 0.3.0 can forget a client that it has parked.
             Mishap::Silence => return mixed,
+            Mishap::Closed { .. } if held(Circumstance::PauseBegins) && said(Disconnect::NoReply) => {
+                return Some("a pause of clients had postponed its command")
+            }
             Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
             Mishap::Closed { in_transaction: true }
                 if held(Circumstance::SlowScript) && said(Disconnect::Transaction) =>
