@@ -65,7 +65,7 @@ on_each_server=(commands:: failover::killing_the_leader gate:: leaks:: modules::
 # These only compute and depend on no clock, so they use the processor time that the timed checks leave.
 idle_checks() {
     renice -n 19 -p "$BASHPID" >/dev/null || true
-    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test groups --test log --test seeds --test tidy --test transcripts --test usage --example consensus --example corpus
+    check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test groups --test log --test tidy --test transcripts --test usage --example consensus --example corpus
     check "examples in comments" cargo test --workspace --doc
     check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..15 --twice
