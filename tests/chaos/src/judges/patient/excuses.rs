@@ -33,6 +33,8 @@ const UNLOGGED: Duration = Duration::from_secs(3);
 const LULL: Duration = Duration::from_millis(300);
 /// The share of a bound that the run must have seen: clocks drift, and the last replies of a leader come late.
 const SEEN_SHARE: f64 = 0.8;
+/// A gateway takes this long to leave a member that no longer hears the leader.
+const SWITCH: Duration = Duration::from_millis(600);
 const STEP: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -139,11 +141,19 @@ impl Knowledge<'_> {
         })
     }
 
+    /// Whether the member that the gateway taps may just have lost its leader.
+    fn may_switch(&self, at: Instant) -> bool {
+        let is_cut = |span: &&Span| matches!(span.what, Circumstance::Cut(..));
+        self.chronicle.spans.iter().filter(is_cut).any(|cut| (cut.from..cut.from + SWITCH).contains(&at))
+    }
+
     /// For how long the client could not be served while it waited.
     fn outage(&self, Incident { node, since, noticed, .. }: &Incident) -> Duration {
         let moments = (0..).map(|step| *since + STEP * step).take_while(|at| at < noticed);
-        let is_out =
-            |at: &Instant| self.is_leaderless(*at) || node.is_some_and(|it| self.is_cut_off(it, *at));
+        let is_out = |at: &Instant| {
+            self.is_leaderless(*at)
+                || node.map_or_else(|| self.may_switch(*at), |it| self.is_cut_off(it, *at))
+        };
         moments.filter(is_out).map(|_| STEP).sum()
     }
 
