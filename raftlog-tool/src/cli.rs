@@ -315,7 +315,7 @@ pub struct ExportArguments {
     /// Begin with this backup, or with the log's snapshot if FILE is DIR. The output is then an append only file
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     pub base: Option<PathBuf>,
-    /// Up to the last entry of the log, committed or not
+    /// Up to the last entry. In a log it may be uncommitted, in backups it never is
     #[arg(long)]
     pub all: bool,
     /// Print no commands, but this dump of a plain server with the shared users and settings of that moment
