@@ -9,6 +9,7 @@ mod copies;
 mod fitness;
 mod following;
 mod forking;
+mod forwarding;
 mod growing;
 mod handing_over;
 mod healing;
