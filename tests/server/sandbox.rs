@@ -67,15 +67,10 @@ impl Home {
 
     /// The sandboxes and servers that were started from here. Each has a file open in `tmp/`.
     fn processes(&self) -> Vec<String> {
-        let tmp = self.path("tmp");
-        let is_ours = |process: &Path| {
+        processes_where(|process| {
             let mut files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-            files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target.starts_with(&tmp)))
-        };
-        let all =
-            fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.file_name().into_string().unwrap());
-        let others = all.filter(|pid| pid.parse().is_ok_and(|pid: u32| pid != std::process::id()));
-        others.filter(|pid| is_ours(&Path::new("/proc").join(pid))).collect()
+            files.any(|file| leads_into(&file.path(), &self.path("tmp")))
+        })
     }
 
     fn files(&self) -> Vec<PathBuf> {
@@ -89,12 +84,25 @@ impl Home {
 
 impl Drop for Home {
     fn drop(&mut self) {
-        self.processes().iter().for_each(|pid| drop(signal("KILL", pid)));
+        // A failed test may also leave a command running, such as `chaos`.
+        let commands = processes_where(|process| leads_into(&process.join("cwd"), self.0.path()));
+        self.processes().iter().chain(&commands).for_each(|pid| drop(signal("KILL", pid)));
     }
 }
 
+/// The pids of the other processes whose directory in `/proc` meets the condition.
+fn processes_where(condition: impl Fn(&Path) -> bool) -> Vec<String> {
+    let all = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.file_name().into_string().unwrap());
+    let others = all.filter(|pid| pid.parse().is_ok_and(|pid: u32| pid != std::process::id()));
+    others.filter(|pid| condition(&Path::new("/proc").join(pid))).collect()
+}
+
+fn leads_into(link: &Path, directory: &Path) -> bool {
+    fs::read_link(link).is_ok_and(|target| target.starts_with(directory))
+}
+
 fn signal(name: &str, pid: &str) -> std::io::Result<std::process::ExitStatus> {
-    Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status()
+    Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).stderr(Stdio::null()).status()
 }
 
 fn outcome(command: &mut Command) -> (Option<i32>, String) {
