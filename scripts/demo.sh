@@ -106,7 +106,7 @@ kill_the_leader() {
 
 # for_each_key COMMAND WRITER: a cluster client sends it for the writer's 100 keys.
 for_each_key() {
-    seq --format "$1 key:$2:%g" 100 | redis-cli -c -p "$a" | grep -v '^-> Redirected'
+    seq --format "$1 key:$2:%g" 100 | redis-cli -c -p "$a" 2>&1 | grep -v '^-> Redirected'
 }
 
 count_in_many_keys() {
