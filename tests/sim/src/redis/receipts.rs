@@ -137,7 +137,7 @@ impl Server {
             Disconnect::NoReply => {
                 coverage::mark("doubt ended without a reply");
                 let unanswered = connection.forwarded.iter().map(|(number, _)| *number);
-                turn.outcome.lacked_reply.push((id, unanswered.collect()));
+                turn.outcome.lacked_reply.push((connection.serves, unanswered.collect()));
             }
             Disconnect::TimedOut => {
                 coverage::mark("doubt ended by its time");

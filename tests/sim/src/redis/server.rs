@@ -630,6 +630,7 @@ impl Server {
             self.connections.iter().filter(|(_, c)| c.waking.is_some()).map(|(id, _)| *id).collect();
         for id in ids {
             let request = self.connections.get_mut(&id).and_then(|connection| connection.waking.take());
+            self.proxy.forwarding.nodes.wake(id);
             self.run_wrapped(id, request.expect("listed above"), false, turn);
         }
     }

@@ -148,7 +148,13 @@ impl Server {
     }
 
     /// Checks a wrapped request when it runs. Returns whether it is answered, or waits at a fence.
-    pub(super) fn stops_wrapped(&mut self, id: u64, request: &Request, is_fresh: bool, turn: &Turn) -> bool {
+    pub(super) fn stops_wrapped(
+        &mut self,
+        id: u64,
+        request: &Request,
+        is_fresh: bool,
+        turn: &mut Turn,
+    ) -> bool {
         let checker = &self.group.checker;
         let is_checked = checker.is_on() && self.gate.is_open();
         let stop = is_checked.then(|| checker.runs(&Checked::of(request), None).err()).flatten();
@@ -163,6 +169,7 @@ impl Server {
                 coverage::mark("client waited at a fence");
                 let connection = self.connections.get_mut(&id).expect("it asks");
                 connection.waiting = Some((request.clone(), turn.now_us + LEADER_WAIT_US));
+                self.forwarding(turn, |all, host| all.nodes.park(host, id, &[]));
                 return true;
             }
             (Some(stop), _) => self.refuse(id, stop),
