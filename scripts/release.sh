@@ -71,7 +71,7 @@ run_step() {
     local first
     first="$(fresh_number)"
     case "$1" in
-    suite) .ci/run ;;
+    suite) SKIP_SLOW="" .ci/run ;;
     long) on redis-8.8 counted long_checks ;;
     upgrades) scripts/upgrade.sh ;;
     matrix-*) scripts/matrix.sh "${1#matrix-}" ;;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # All checks: format, lints, and every test. FULL=1 runs the long fault loops.
 #   scripts/test.sh --quick    after an edit: format, unit tests, stories, tidy, a few seeds and one real cluster
-# SERIAL=1 runs nothing beside the tests.
+# SERIAL=1 runs nothing beside the tests. SKIP_SLOW=1 leaves out those of tests/slow.txt.
 # Inputs and seeds are the recorded ones, so the result depends on the code alone. scripts/search.sh looks for new ones.
 # In the background begin it with setsid: when the shell ends that began it, the system wakes every server that a test has paused.
 set -euo pipefail
@@ -38,7 +38,8 @@ export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # These spend much of their time waiting for servers and disks. They all use the one debug build of the workspace.
 # Those that leave most of the processors to the idle checks come first.
 timed_checks() {
-    local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" main
+    local module="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so" main skips=()
+    [ -z "${SKIP_SLOW:-}" ] || mapfile -t skips < <(sed -n 's/^[a-z]/--skip=&/p' tests/slow.txt)
     main="$(server_of redis-8.8)"
     export FORMER_MODULE="$PWD/target/released/$LAST_RELEASE/libredisraft.so"
     check "the last release" scripts/upgrade.sh --build
@@ -51,12 +52,12 @@ timed_checks() {
     check "tests of Redis itself" env REDIS_SERVER="$(server_of redis-8.0)" REDISRAFT_SO="$module" QUICK=1 NODES=3 TRIES=3 \
         scripts/redis-suite.sh unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}
     check "chaos" env REDIS_SERVER="$main" cargo test --workspace --test chaos
-    check "server tests on Redis 8.8" env REDIS_SERVER="$main" cargo test --workspace --test server
+    check "server tests on Redis 8.8" env REDIS_SERVER="$main" cargo test --workspace --test server -- "${skips[@]}"
     # Debian 12 has Redis 7.0, on which the module executes each command itself.
     check "server tests on the installed server" env REDIS_SERVER="$(server_of installed)" cargo test --workspace --test server -- \
-        "${on_each_server[@]}" effects::a_leader forwarding:: pipelines::on_the_chosen replicas::stock tutorial::
+        "${on_each_server[@]}" effects::a_leader forwarding:: pipelines::on_the_chosen replicas::stock tutorial:: "${skips[@]}"
     check "server tests on Valkey 9.1" env REDIS_SERVER="$(server_of valkey-9.1)" cargo test --workspace --test server -- \
-        "${on_each_server[@]}" io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write
+        "${on_each_server[@]}" io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write "${skips[@]}"
 }
 
 # The tests of what the module does differently on each kind of server. scripts/matrix.sh runs all tests on all servers.
