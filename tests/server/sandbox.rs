@@ -242,10 +242,12 @@ fn resume_ends_an_outage_and_chaos_causes_none() {
 fn a_failed_or_interrupted_start_leaves_nothing() {
     let _serial = serial(seconds(60));
     let home = Home::new();
-    let node = free_port();
+    // The gateway's port, before that of the node, must not be another test's.
+    let mut pairs = std::iter::repeat_with(|| (free_port(), free_port()));
+    let (gateway, node) = pairs.find(|(gateway, node)| gateway + 1 == *node).unwrap();
     let taken = TcpListener::bind(("127.0.0.1", peer_port(node))).unwrap();
     assert_fails(
-        &mut home.sandbox(node - 1, "start --nodes 1"),
+        &mut home.sandbox(gateway, "start --nodes 1"),
         &format!("port {} is taken", peer_port(node)),
     );
     drop(taken);
