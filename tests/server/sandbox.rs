@@ -116,6 +116,12 @@ fn succeeds(command: &mut Command) -> String {
     printed
 }
 
+/// The first of four free ports in a row, whose ports for peers are free too.
+pub fn free_ports() -> u16 {
+    let row = || [(); 4].map(|()| free_port());
+    std::iter::repeat_with(row).find(|row| row[3] == row[0] + 3).expect("an endless search")[0]
+}
+
 fn assert_fails(command: &mut Command, part: &str) {
     let (code, printed) = outcome(command);
     assert!(code == Some(1) && printed.contains(part), "{command:?}: exit code {code:?}: {printed}");
@@ -242,9 +248,8 @@ fn resume_ends_an_outage_and_chaos_causes_none() {
 fn a_failed_or_interrupted_start_leaves_nothing() {
     let _serial = serial(seconds(60));
     let home = Home::new();
-    // The gateway's port, before that of the node, must not be another test's.
-    let mut pairs = std::iter::repeat_with(|| (free_port(), free_port()));
-    let (gateway, node) = pairs.find(|(gateway, node)| gateway + 1 == *node).unwrap();
+    let gateway = free_ports();
+    let node = gateway + 1;
     let taken = TcpListener::bind(("127.0.0.1", peer_port(node))).unwrap();
     assert_fails(
         &mut home.sandbox(gateway, "start --nodes 1"),

@@ -9,9 +9,9 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{channel, Receiver};
 
-use cluster::{free_port, seconds, serial, CALM, PATIENCE};
+use cluster::{seconds, serial, CALM, PATIENCE};
 
-use crate::sandbox::Home;
+use crate::sandbox::{free_ports, Home};
 
 /// The sandbox's default port. The test replaces it, and those of the three nodes after it.
 const PORT: u16 = 6400;
@@ -60,12 +60,6 @@ fn steps(page: &str) -> Vec<Step> {
         }
     }
     steps
-}
-
-/// The first of four free ports in a row, whose ports for peers are free too.
-fn free_ports() -> u16 {
-    let row = || [(); 4].map(|()| free_port());
-    std::iter::repeat_with(row).find(|row| row[3] == row[0] + 3).expect("an endless search")[0]
 }
 
 /// Replaces whole numbers only, because a free port may contain the digits of another port of the page.
