@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the long checks of a release, and keeps their results in the table of docs/internals/release.md.
-#   scripts/release.sh             runs each step that has not passed on the product's code as it is
+#   scripts/release.sh             runs each step that is due: it has not passed, or a later commit can affect it
 #   scripts/release.sh STEP ..     runs these steps; a pattern such as 'matrix-*' names several
-#   scripts/release.sh --status    runs nothing, and fails unless every step has passed on this code
+#   scripts/release.sh --status    runs nothing, and fails if a step is due
 # No step takes more than an hour on two cores. The output of each is in target/release-logs/.
 set -euo pipefail
 FOR_TESTS=1
@@ -11,9 +11,9 @@ FOR_TESTS=1
 table=docs/internals/release.md
 logs=target/release-logs
 artefacts=target/release-artefacts
-# A change of these files outdates every row.
+# A commit that changes these files outdates every row, unless it names those that it can affect.
 product=(src crates raftlog-tool/src raftlog-tool/Cargo.toml build.rs Cargo.toml Cargo.lock packaging monitoring)
-product+=(sandbox/src sandbox/Cargo.toml examples/compose)
+product+=(sandbox/src sandbox/Cargo.toml examples/compose ':!*/tests.rs' ':!*/tests/*')
 
 steps=(suite long upgrades)
 for server in installed $(scripts/servers.sh --list); do
@@ -104,16 +104,42 @@ row_of() {
     grep -F "| \`$1\` |" "$table" || echo "| \`$1\` | | not run | | |"
 }
 
+# steps_like PATTERN: fails if there is none.
+steps_like() {
+    local step status=1
+    # shellcheck disable=SC2053 # it is a pattern
+    for step in "${steps[@]}"; do [[ $step != $1 ]] || { echo "$step" && status=0; }; done
+    return "$status"
+}
+
+# affects COMMIT STEP: by the patterns of the commit's trailer `Affects:`. Without one, or with a mistake in it, it affects all.
+affects() {
+    local pattern patterns named
+    read -ra patterns <<<"$(git log -1 --format='%(trailers:key=Affects,valueonly,unfold,separator=%x20)' "$1" | tr , ' ')"
+    [ "${#patterns[@]}" -gt 0 ] || return 0
+    for pattern in suite artefacts "${patterns[@]}"; do
+        named="$(steps_like "$pattern")" || return 0
+        if grep -qxF "$2" <<<"$named"; then return 0; fi
+    done
+    return 1
+}
+
 # Why a step must run, or nothing.
 reason_to_run() {
-    local commit result
+    local commit result later
     IFS='|' read -r _ _ commit result _ <<<"$(row_of "$1" | tr -d ' `')"
     if [ -z "$commit" ]; then
         echo "it has not run"
     elif [ "$result" != passed ]; then
         echo "it failed on $commit"
-    elif ! git diff --quiet "$commit" -- "${product[@]}" 2>/dev/null; then
-        echo "the product has changed since $commit"
+    elif ! git merge-base --is-ancestor "$commit" HEAD 2>/dev/null; then
+        echo "it has run on $commit, which is not in this history"
+    elif [ -n "$(git status --porcelain -- "${product[@]}")" ]; then
+        echo "the product has changes that are not committed"
+    else
+        for later in $(git rev-list "$commit..HEAD" -- "${product[@]}"); do
+            if affects "$later" "$1"; then echo "it has run on $commit, and ${later::8} can affect it" && return; fi
+        done
     fi
 }
 
@@ -150,17 +176,15 @@ case "${1:-}" in
 "" | --status)
     for step in "${steps[@]}"; do
         reason="$(reason_to_run "$step")"
-        printf '%-24s %s\n' "$step" "${reason:-passed on this code}"
+        printf '%-24s %s\n' "$step" "${reason:-passed}"
         [ -z "$reason" ] || chosen+=("$step")
     done
     [ "$#" -eq 0 ] || exit "$((${#chosen[@]} > 0))"
     ;;
 *)
     for pattern in "$@"; do
-        before="${#chosen[@]}"
-        # shellcheck disable=SC2053 # it is a pattern
-        for step in "${steps[@]}"; do [[ $step != $pattern ]] || chosen+=("$step"); done
-        [ "${#chosen[@]}" -gt "$before" ] || { echo "there is no step '$pattern'; the steps are: ${steps[*]}" >&2 && exit 2; }
+        named="$(steps_like "$pattern")" || { echo "there is no step '$pattern'; the steps are: ${steps[*]}" >&2 && exit 2; }
+        mapfile -tO "${#chosen[@]}" chosen <<<"$named"
     done
     ;;
 esac
