@@ -147,7 +147,9 @@ impl Session {
 
     /// Whether the session is idle and fit for `request`, and the server has not closed the connection meanwhile.
     pub fn is_usable(&mut self, request: &Forward, reactor: &mut Reactor) -> bool {
-        if self.step != Step::Command || request.tag.is_some() && !self.has_asked && !request.continues {
+        // A tag holds until the next one, so the server would take an untagged batch for a part of the last tagged one.
+        let is_alike = request.tag.is_some() == self.has_asked;
+        if self.step != Step::Command || !is_alike && !request.continues {
             return false;
         }
         let socket = self.socket();

@@ -184,6 +184,15 @@ fn a_worker_that_waits_through_the_upgrade_gets_its_job_from_the_log() {
     (0..2).for_each(|node| upgrade(&mut cluster, node, false));
     cluster.wait_converged();
     cluster.transfer(0);
+    // Until the worker's node hears from the older member it asks for receipts, and it keeps that connection.
+    cluster.kill(2);
+    cluster.kill(1);
+    cluster.restart(1);
+    wait_for("a write with a receipt", PATIENCE, || cluster.connect(1).run("SET a 1").is_ok());
+    cluster.restart(2);
+    wait_for("its release to be known", PATIENCE, || order(&cluster, 1, "RAFT.STATUS").contains("0.3.0"));
+    cluster.wait_converged();
+    cluster.transfer(0);
     let mut worker = cluster.connect(1);
     worker.send(&["BLPOP", "jobs", "0"]).expect("sent");
     cluster.wait_blocked(0, 1);
