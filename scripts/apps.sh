@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs job queues, JuiceFS and Spring through hand-overs and crashes, and prints the table of docs/clients.md.
+# Runs job queues, JuiceFS and Spring through hand-overs and crashes, and prints what became of their jobs.
 #   scripts/apps.sh                    everything; packages are installed into target/apps/
 #   scripts/apps.sh --short            one queue and a few events, as in CI
 #   scripts/apps.sh --help             how to choose applications, columns and the number of events

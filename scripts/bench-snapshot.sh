@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures what snapshots cost, beside plain servers, and writes the figures into docs/performance-more.md. Takes about
+# Measures what snapshots cost, beside plain servers, and prints the figures as Markdown. Takes about
 # ten minutes, and 4 GB of memory and of disk; the machine should have nothing else to do. SIZE_MB=64 ENTRIES=50000 is a
 # quick look; OUTPUT names another file for the figures, TMPDIR another disk.
 set -euo pipefail
@@ -22,4 +22,3 @@ server="${REDIS_SERVER:-redis-server}"
 } >"$output.tmp"
 mv "$output.tmp" "$output"
 cat "$output"
-[ -n "${OUTPUT:-}" ] || scripts/put-figures.sh performance-more.md snapshots <"$output"

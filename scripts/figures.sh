@@ -2,7 +2,7 @@
 # Measures the figures of docs/performance.md and docs/performance-more.md again, and writes them there with their commit.
 # The machine should have nothing else to do. A part that fails leaves its figures as they are.
 #   scripts/figures.sh            all parts, in some hours
-#   scripts/figures.sh PART ..    distance forwarding large witness groups vanish snapshots import log
+#   scripts/figures.sh PART ..    distance forwarding large witness groups vanish import log
 # `large` needs 19 GB of memory and 33 GB of disk, and `witness` 10 GB of memory and more of disk.
 # BESIDE="0.3.0=FILE" adds a column to `forwarding`; FILE is a release build of that module.
 # LARGE_LOG=target/release-logs/large.log takes the figures for 8 GB from that run, which must be of this code.
@@ -10,7 +10,7 @@ set -euo pipefail
 shopt -s inherit_errexit
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-all=(distance forwarding large witness groups vanish snapshots import log)
+all=(distance forwarding large witness groups vanish import log)
 if [ "$#" -eq 0 ]; then
     status=0
     for part in "${all[@]}"; do scripts/figures.sh "$part" || { echo "FAILED: $part" >&2 && status=1; }; done
@@ -115,7 +115,6 @@ export REDISRAFT_SO="$PWD/target/release/libredisraft.so"
 for part in "$@"; do
     case "$part" in
     distance) BESIDE='' scripts/bench-distance.sh ;;
-    snapshots) scripts/bench-snapshot.sh ;;
     log) scripts/bench-log.sh ;;
     vanish | import) put performance-more.md "$part" ;;
     *) put performance.md "$part" ;;

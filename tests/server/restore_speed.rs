@@ -1,4 +1,4 @@
-//! Times `RAFT.RESTORE TIME` at a follower, and prints the table of docs/restore.md. `SIZE_MB` is the size of the dataset.
+//! Times `RAFT.RESTORE TIME` at a follower, and prints a table. `SIZE_MB` is the size of the dataset.
 
 use crate::restore::{ask, confirm, next, next_second};
 use cluster::load::noise;
