@@ -5,6 +5,7 @@ use redisraft::groups::step::{slices, Step};
 use redisraft::resp::{encode_command, parse_command, Limits};
 use redisraft::server::shared_config::gossip::UsersCall;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 const PUBLIC: &str =
     "HELLO;MAP;FACTS;FUNCTIONS;SYNC map t true;SYNC map  false;ADMIT map;WANT map m 0-9,11;CANCEL m;\
@@ -43,10 +44,17 @@ fn unknown_verbs_and_wrong_arguments_are_malformed() {
 }
 
 #[test]
-fn the_recorded_calls_of_release_0_3_are_encoded_to_the_same_bytes() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released/bbd4133a");
-    let recorded =
-        ["move", "groups", "users"].map(|name| std::fs::read(format!("{directory}/{name}-dialler")).unwrap());
+fn the_recorded_calls_of_each_release_with_groups_are_encoded_to_the_same_bytes() {
+    let all = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released")).unwrap();
+    let with_groups: Vec<_> =
+        all.map(|it| it.unwrap().path()).filter(|it| it.join("target").exists()).collect();
+    assert!(with_groups.iter().any(|it| it.ends_with("bbd4133a")));
+    with_groups.iter().for_each(|directory| assert_encoded_again(directory));
+}
+
+fn assert_encoded_again(directory: &Path) {
+    let recorded = ["move", "groups", "users"]
+        .map(|name| std::fs::read(directory.join(format!("{name}-dialler"))).unwrap());
     let (recorded, mut again, mut verbs) = (recorded.concat(), Vec::new(), BTreeSet::new());
     let (mut rest, mut ranges) = (&recorded[..], Vec::new());
     while let Some(length) = parse_command(rest, &Limits::STREAM, &mut ranges).unwrap() {

@@ -7,10 +7,17 @@ use std::path::Path;
 #[test]
 fn logs_of_released_versions_are_read_to_the_last_byte() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/released");
-    for (version, snapshot) in [("7d78648", 18), ("57a3e76", 11)] {
-        let home = tempfile::tempdir().expect("a directory");
-        for file in fs::read_dir(releases.join(version).join("raftlog")).expect("a recording") {
+    let all = fs::read_dir(releases).expect("the recordings").map(|it| it.expect("a recording").path());
+    let recordings: Vec<_> = all.filter(|path| path.is_dir()).collect();
+    assert!(recordings.len() >= 3, "{recordings:?}");
+    for recording in recordings {
+        let (home, version, mut snapshot) =
+            (tempfile::tempdir().expect("a directory"), recording.display(), None);
+        for file in fs::read_dir(recording.join("raftlog")).expect("a recording") {
             let file = file.expect("a file");
+            let name = file.file_name().into_string().expect("text");
+            snapshot = snapshot
+                .or(name.strip_prefix("snapshot-").and_then(|it| it.split('-').next()?.parse::<u64>().ok()));
             let copy = home.path().join(file.file_name());
             fs::copy(file.path(), &copy).expect("a copy");
             if copy.extension().is_some_and(|end| end == "log") {
@@ -22,12 +29,16 @@ fn logs_of_released_versions_are_read_to_the_last_byte() {
                     .expect("a segment");
             }
         }
-        let directory = home.path().display().to_string();
+        let (directory, snapshot) = (home.path().display().to_string(), snapshot.expect("a snapshot"));
         let verified = run(0, &["verify", "--deep", &directory]);
         assert!(
             verified.contains(&format!("snapshot: of entry {snapshot} of term")),
             "{version}: {verified}"
         );
         assert!(run(0, &["find", "--key", "key:7", &directory]).contains("value:7"), "{version}");
+        let backups = recording.join("backups");
+        if backups.exists() {
+            run(0, &["backups", "--verify", backups.to_str().expect("text")]);
+        }
     }
 }

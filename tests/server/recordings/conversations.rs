@@ -1,11 +1,11 @@
 //! The calls between nodes and between groups. One story is played on the recorded directories: by the recorder with the
 //! module of the release, and by the test with that of today. Both must put the same bytes on the wire.
 
-use super::forms::{assert_proofs, form};
+use super::forms::{assert_proofs, assert_tags, form, untagged};
 use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
 use super::stored::SLOT;
 use super::tap::{address, peer_address, Call, Message};
-use super::{recording, RELEASES};
+use super::{recordings, RELEASES, SINCE_0_4};
 use cluster::{seconds, serial, wait_for, PATIENCE};
 use redisraft::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,19 +13,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A node that joins group `a`, and the two nodes that become group `c`.
-const JOINER: u8 = 4;
+pub const JOINER: u8 = 4;
 const FOUNDER: u8 = 5;
 const SUPPORTER: u8 = 6;
 
 pub struct Story {
     pub nodes: Nodes,
     pub conversations: BTreeMap<&'static str, Vec<Call>>,
+    /// What the nodes have computed or logged outside of calls, as lines of text that are the same in each run.
+    pub findings: BTreeMap<&'static str, String>,
+    protocol: u32,
 }
 
 /// The name of a command, with its step.
 fn kind(call: &Call) -> String {
-    let words = call.request.words();
+    let words = untagged(&call.request);
     let step = match words[0] {
+        // A proof has a user in this place, whose name is in lower case. A pipeline is asked for in place of receipts.
+        b"RAFT.FORWARD" if words[1] != b"PIPELINE" && words[1][0].is_ascii_uppercase() => words[1],
         b"RAFT.NODE" | b"RAFT.RESTORING" => words[1],
         b"RAFT.STEP" => words[2],
         b"RAFT.USERS" => words[3],
@@ -35,14 +40,18 @@ fn kind(call: &Call) -> String {
 }
 
 impl Story {
-    pub fn play(module: Option<PathBuf>, recording: &Path) -> Story {
-        let mut story = Story { nodes: Nodes::recorded(module, recording), conversations: BTreeMap::new() };
+    pub fn play(module: Option<PathBuf>, recording: &Path, protocol: u32) -> Story {
+        let nodes = Nodes::recorded(module, recording, protocol);
+        let mut story = Story { nodes, conversations: BTreeMap::new(), findings: BTreeMap::new(), protocol };
         let handshake = story.nodes.tap.conversation(peer_address(WITNESS), "AUTH-RAFT", "OK");
         story.conversations.insert("handshake", handshake);
         story.finish_move();
         story.join();
         story.forward();
         story.restore();
+        if protocol >= SINCE_0_4 {
+            story.play_since_0_4();
+        }
         story.form_by_seeds();
         story.grow();
         let kept: BTreeSet<_> = story.conversations.values().flatten().map(kind).collect();
@@ -61,13 +70,13 @@ impl Story {
     }
 
     /// Keeps the first call at `node` with each pair of texts in its request and its reply.
-    fn keep(&mut self, name: &'static str, node: u8, texts: &[(&str, &str)]) {
+    pub fn keep(&mut self, name: &'static str, node: u8, texts: &[(&str, &str)]) {
         let calls = texts.iter().map(|(request, reply)| self.nodes.tap.call(address(node), request, reply));
         self.conversations.entry(name).or_default().extend(calls);
     }
 
     /// Keeps all calls of a connection, up to the request with this text.
-    fn keep_connection(&mut self, name: &'static str, node: u8, request: &str) {
+    pub fn keep_connection(&mut self, name: &'static str, node: u8, request: &str) {
         let calls = self.nodes.tap.conversation(address(node), request, "");
         self.conversations.entry(name).or_default().extend(calls);
     }
@@ -80,6 +89,11 @@ impl Story {
         self.nodes.tap.hold(" FENCE ");
         self.nodes.calm(TARGET);
         self.nodes.tap.wait_held();
+        if self.protocol >= SINCE_0_4 {
+            // This key expires behind the fence, when it is read for the target.
+            self.nodes.order(SOURCE, "DEBUG SET-ACTIVE-EXPIRE 0");
+            self.nodes.order(SOURCE, "SET {m}brief v PX 1");
+        }
         self.nodes.order(SOURCE, "SET {m}late v");
         self.nodes.order(SOURCE, "DEL {m}text:log");
         self.nodes.tap.release();
@@ -92,6 +106,10 @@ impl Story {
             &[(" FENCE ", ""), ("RAFT.CHANGES", "{m}late"), (" STATES ", ""), (" SYNC ", "")],
         );
         self.nodes.until(SOURCE, "RAFT.SLOTS MOVES", " done");
+        if self.protocol >= SINCE_0_4 {
+            self.keep("move", SOURCE, &[(" STATES ", "expired")]);
+            self.nodes.order(SOURCE, "DEBUG SET-ACTIVE-EXPIRE 1");
+        }
         self.keep("users", TARGET, &[(" PULL ", "SAME")]);
 
         self.nodes.tap.hold(" SCAN ");
@@ -116,6 +134,10 @@ impl Story {
 
     fn forward(&mut self) {
         self.nodes.until(JOINER, "CONFIG GET raft.sentinel-name", "shop");
+        // A node asks for no receipts until it knows the protocol of each member.
+        wait_for("the joiner's links", PATIENCE, || {
+            !self.nodes.order(JOINER, "RAFT.INFO").text().contains("state=disconnected")
+        });
         let mut client = self.nodes.server(JOINER).connect();
         let lines = "SET own:1 v; WATCH own:1; MULTI; APPEND own:1 w; EXEC; AUTH log log; GET own:1";
         lines.split(';').for_each(|line| assert!(!client.run(line).is_error(""), "{line}"));
@@ -188,29 +210,34 @@ fn read(recording: &Path, name: &str) -> Vec<Call> {
         assert!(bytes.is_empty(), "{name}-{side} ends with {} bytes that are no message", bytes.len());
         messages
     });
+    let replies = Message::join_notes(&replies);
     assert_eq!(requests.len(), replies.len(), "{name}");
     requests.into_iter().zip(replies).map(|(request, reply)| Call { request, reply }).collect()
 }
 
 #[test]
 fn nodes_and_groups_call_and_answer_as_recorded() {
-    let _serial = serial(seconds(240));
-    for recording in RELEASES.map(recording) {
-        let story = Story::play(None, &recording);
+    let _serial = serial(seconds(240) * RELEASES.len() as u32);
+    for (recording, protocol) in recordings() {
+        let story = Story::play(None, &recording, protocol);
         let secret = story.secret();
         assert_eq!(fs::read_to_string(recording.join("secret")).unwrap().trim(), super::forms::hex(&secret));
         let name_of = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix("-dialler")?.to_owned());
         for name in files(&recording).iter().filter_map(name_of) {
             let (recorded, own) = (read(&recording, &name), &story.conversations[&name[..]]);
             assert_eq!(assert_proofs(&recorded, &secret), assert_proofs(own, &secret), "{name}");
+            [&recorded, own].into_iter().for_each(|calls| assert_tags(calls));
             for (number, (recorded, own)) in recorded.iter().zip(own).enumerate() {
-                let (recorded, own) = (form(recorded), form(own));
+                let (recorded, own) = (form(recorded, protocol), form(own, protocol));
                 assert!(
                     recorded == own,
                     "call {number} of {name} differs\nrecorded: {recorded}\n   today: {own}"
                 );
             }
             assert_eq!(recorded.len(), own.len(), "{name}");
+        }
+        for (name, lines) in &story.findings {
+            assert_eq!(fs::read_to_string(recording.join(name)).unwrap(), *lines, "{name}");
         }
     }
 }

@@ -5,9 +5,12 @@
 
 use super::nodes::{SOURCE, WITNESS};
 use super::stored::CLUSTER_ID;
-use super::tap::{Call, Message};
+use super::tap::{is_note, Call, Message};
+use super::SINCE_0_4;
 use hmac::{Hmac, Mac};
+use redisraft::model::receipts::Tag;
 use redisraft::model::shared_config::Items;
+use redisraft::model::tap::{News, Question};
 use redisraft::resp::Reply;
 use redisraft::server::slots::Map;
 use std::collections::BTreeSet;
@@ -16,9 +19,27 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub fn form(call: &Call) -> String {
+/// The tag before a forwarded command, if it has one.
+fn tag(request: &Message) -> Option<&[u8]> {
+    Some(request.words()[0]).filter(|word| word.starts_with(b"raft:"))
+}
+
+/// The words of a request after its tag.
+pub fn untagged(request: &Message) -> Vec<&[u8]> {
+    request.words().split_off(tag(request).iter().count())
+}
+
+/// `protocol` is that of the recording with which the call is compared.
+pub fn form(call: &Call, protocol: u32) -> String {
     let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
-    match call.request.words()[..] {
+    // Of a tag, only the number of writes is the same in each run.
+    let tag = tag(&call.request).map_or(String::new(), |tag| {
+        elements(&mut request).remove(0);
+        let (numbers, writes) = std::str::from_utf8(&tag[5..]).unwrap().rsplit_once('.').expect("a tag");
+        format!("raft:{}.{writes} ", hide_dotted(numbers))
+    });
+    hide_aside(&mut reply);
+    match untagged(&call.request)[..] {
         // Each release names its highest version of the protocol.
         [b"PING", version] => {
             assert_eq!(reply, Reply::Status(format!("PONG {}", version.escape_ascii())));
@@ -36,7 +57,19 @@ pub fn form(call: &Call) -> String {
         [b"RAFT.NODE", b"STANDING"] => edit_lines(&mut reply, |line| {
             Some(if line.starts_with("process:") { "process:<name>" } else { line })
         }),
-        [b"RAFT.FORWARD", b"PIPELINE"] | [b"RAFT.RESTORING", b"HELLO"] => hide_hex(&mut reply),
+        [b"RAFT.FORWARD", b"PIPELINE" | b"RECEIPTS"] | [b"RAFT.RESTORING", b"HELLO"] => hide_hex(&mut reply),
+        [b"RAFT.FORWARD", b"CLOSE", _, batch] => {
+            hide_hex(at(&mut request, 2));
+            *bytes(at(&mut request, 3)) = hide_dotted(std::str::from_utf8(batch).unwrap()).into();
+        }
+        [b"RAFT.FORWARD", b"WATCHED SINCE", ..] => hide_number(at(&mut request, 2)),
+        [b"RAFT.TAP", ref numbers @ ..] => {
+            let again = Question::decode(numbers).expect("a question").encode();
+            assert_eq!(again.each_ref().map(String::as_bytes), numbers);
+            // The origin, the entry, the version of the users, and the time to wait.
+            [1, 2, 4, 7].into_iter().for_each(|position| hide_number(at(&mut request, position)));
+            list_news(&mut reply);
+        }
         [b"RAFT.FORWARD", _, _, _] => hide_hex(at(&mut request, 3)),
         [b"RAFT.STEP", _, b"WANT", ..] => hide_hex(at(&mut request, 4)),
         [b"RAFT.STEP", _, b"CANCEL", _] => hide_hex(at(&mut request, 3)),
@@ -48,7 +81,7 @@ pub fn form(call: &Call) -> String {
             _ => Some(line),
         }),
         // Since 0.4 the reply has a third word, which 0.3 ignores.
-        [b"RAFT.STEP", _, b"STATES", ..] => elements(&mut reply).truncate(2),
+        [b"RAFT.STEP", _, b"STATES", ..] if protocol < SINCE_0_4 => elements(&mut reply).truncate(2),
         [b"RAFT.CHANGES", ..] => {
             elements(&mut request)[1..].iter_mut().for_each(hide_number);
             hide_number(at(&mut reply, 0));
@@ -83,7 +116,7 @@ pub fn form(call: &Call) -> String {
         [b"RAFT.RESTORING", b"FACTS"] => bytes(&mut reply)[8..16].fill(0),
         _ => {}
     }
-    format!("{} -> {}", show(&request), show(&reply))
+    format!("{tag}{} -> {}", show(&request), show(&reply))
 }
 
 fn elements(array: &mut Reply) -> &mut Vec<Reply> {
@@ -122,6 +155,52 @@ fn hide_number(value: &mut Reply) {
     }
 }
 
+/// Keeps how many hexadecimal numbers there are between the dots.
+pub fn hide_dotted(numbers: &str) -> String {
+    let is_number = |word: &str| u64::from_str_radix(word, 16).is_ok_and(|it| format!("{it:x}") == word);
+    assert!(numbers.split('.').all(is_number), "{numbers}");
+    vec!["x"; numbers.split('.').count()].join(".")
+}
+
+/// A leader's redirection and its note end with the nonce of the connection. The note on a `WATCH` names an entry.
+fn hide_aside(answer: &mut Reply) {
+    match answer {
+        Reply::Array(both) if both.first().is_some_and(is_note) => hide_aside(&mut both[0]),
+        Reply::Error(text) if text.starts_with("NOTE ") || text.starts_with("MOVED 0 ") => {
+            let (head, nonce) = text.rsplit_once(' ').unwrap();
+            let names_entry = head.strip_prefix("NOTE ").is_some_and(|word| word.parse::<u64>().is_ok());
+            let mut nonce = Reply::Bulk(nonce.into());
+            hide_hex(&mut nonce);
+            *text = format!(
+                "{} {}",
+                if names_entry { "NOTE <number>" } else { head },
+                bytes(&mut nonce).escape_ascii()
+            );
+        }
+        _ => {}
+    }
+}
+
+/// Replaces the answer to `RAFT.TAP` by its lines.
+fn list_news(answer: &mut Reply) {
+    let news = bytes(answer);
+    let again = News::decode(news).expect("news").encode();
+    assert_eq!(again.escape_ascii().to_string(), news.escape_ascii().to_string());
+    let lines = Message::take_all(news).into_iter().map(|Message { mut value, .. }| {
+        let hidden: &[usize] = match &bytes(at(&mut value, 0))[..] {
+            // Whether the member keeps up, and the next entry.
+            b"TAPPED" => &[3, 6],
+            b"LEADER" | b"TERM" | b"SPLIT" => &[1],
+            b"RECEIPT" => &[1, 2],
+            b"USERS" => return Reply::Status("USERS".into()),
+            _ => &[],
+        };
+        hidden.iter().for_each(|position| hide_number(at(&mut value, *position)));
+        value
+    });
+    *answer = Reply::Array(lines.collect());
+}
+
 fn edit_lines(word: &mut Reply, edit: fn(&str) -> Option<&str>) {
     let text = String::from_utf8(bytes(word).clone()).expect("text");
     *bytes(word) = text.split('\n').filter_map(edit).collect::<Vec<_>>().join("\n").into();
@@ -138,6 +217,9 @@ fn list_effects(entries: &mut Reply) {
         effects.append(of_entry);
     }
     effects.retain(|effect| ![r#"["MULTI"]"#, r#"["EXEC"]"#].contains(&&show(effect)[..]));
+    for effect in effects.iter_mut().filter(|effect| show(effect).starts_with(r#"["SET", "{m}brief""#)) {
+        hide_number(at(effect, 4));
+    }
     effects.sort_by_key(show);
     effects.dedup_by_key(|effect| show(effect));
     *entries = Reply::Array(effects);
@@ -171,6 +253,17 @@ fn show_word(word: &[u8]) -> String {
     }
 }
 
+/// Each tag must encode to its bytes again. Those of a conversation have one origin, and each another number.
+pub fn assert_tags(calls: &[Call]) {
+    let parse = |word| Tag::parse(word).inspect(|tag| assert_eq!(tag.encode(), word)).expect("a tag").name;
+    let names: Vec<_> = calls.iter().filter_map(|call| tag(&call.request)).map(parse).collect();
+    let numbers: BTreeSet<u64> = names.iter().map(|name| name.number).collect();
+    assert!(
+        names.iter().all(|name| name.origin == names[0].origin) && numbers.len() == names.len(),
+        "{names:?}"
+    );
+}
+
 /// Computes each proof of the secret in a conversation again, without the module's code. Returns their number.
 pub fn assert_proofs(calls: &[Call], secret: &[u8]) -> usize {
     let (mut nonce, mut count) = (Vec::new(), 0);
@@ -186,11 +279,12 @@ pub fn assert_proofs(calls: &[Call], secret: &[u8]) -> usize {
     let (cluster, mut version, mut transcript) = (CLUSTER_ID.as_bytes(), 0u32, Vec::new());
     for Call { request, reply } in calls {
         let (user, database, proof) = match request.words()[..] {
+            [b"RAFT.FORWARD", b"CLOSE" | b"WATCHED SINCE", ..] => continue,
             [b"RAFT.FORWARD", user, database, proof] => (user, text(database).parse().unwrap(), proof),
             [b"RAFT.RESTORING", b"PROOF", proof] => (&b"raft restorer"[..], 0i32, proof),
             ref words => {
                 match *words {
-                    [b"RAFT.FORWARD", b"PIPELINE"] | [b"RAFT.RESTORING", b"HELLO"] => {
+                    [b"RAFT.FORWARD", b"PIPELINE" | b"RECEIPTS"] | [b"RAFT.RESTORING", b"HELLO"] => {
                         nonce = reply.text().into()
                     }
                     [b"PING", highest] => version = text(highest).parse().unwrap(),

@@ -1,17 +1,23 @@
-//! A story in which the nodes of one cluster send each other frames of every kind. Only the recorder plays it;
-//! the test reads what it has left.
+//! Stories in which the nodes of a cluster send each other frames of every kind. Only the recorder plays them;
+//! the test reads what they have left.
 
 use super::nodes::{copy, Nodes};
-use super::tap::address;
+use super::tap::{address, Message};
+use super::{recordings, SINCE_0_4};
+use crate::certificates::{settings, Authority};
 use cluster::damage::flip_bit;
-use cluster::{wait_for, PATIENCE};
+use cluster::{free_port, wait_for, PATIENCE};
 use redisraft::link::{FrameParser, OutFrame};
-use redisraft::node::frames::{kinds, Encoded, Frame};
+use redisraft::model::rollback::MAX_STATE_BYTES;
+use redisraft::node::frames::{kinds, Encoded, Frame, SliceFrame};
+use redisraft::slices::{decode_items, encode_items};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
 const ARGUMENTS: &str = "share-config=yes log-segment-size=64kb snapshot-req-max-size=1kb";
+const FACTS_SINCE_0_4: [&str; 6] =
+    ["obstacle", "idle_priority", "hazard", "certificate", "disk_shortage", "memory_shortage"];
 
 fn wait_sent(nodes: &Nodes, kinds: &[u8]) {
     for kind in kinds {
@@ -27,6 +33,10 @@ fn write(nodes: &Nodes, value: &str, followers: &[u8]) {
 }
 
 pub fn record(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
+    [record_shared(module.clone()), record_unshared(module)].concat()
+}
+
+fn record_shared(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
     let (mut nodes, build) = (Nodes::new(Some(module)), tempfile::tempdir().unwrap());
     nodes.server_arguments += &format!(" --loadmodule {}", crate::digest::stray_module(&build).display());
     nodes.start(1, ARGUMENTS);
@@ -44,6 +54,7 @@ pub fn record(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
         &[kinds::Snapshot::Offer as u8, kinds::Snapshot::Want as u8, kinds::Snapshot::Part as u8],
     );
     administer(&nodes);
+    compare_in_slices(&nodes);
     repair(&mut nodes);
     copy_and_move(&mut nodes);
     elect_and_remove(&mut nodes);
@@ -59,6 +70,27 @@ fn administer(nodes: &Nodes) {
     }
     assert_eq!(follower.run("GET key").text(), "small");
     assert_eq!(follower.run("ACL DELUSER ann").integer(), 1);
+}
+
+/// Node 3 has a key too many. It declines slices for as long as its wish for another dataset is held back.
+fn compare_in_slices(nodes: &Nodes) {
+    let members = (0..200).map(|number| format!(" m{number}")).collect::<String>();
+    for line in ["RPUSH list a b", "XADD stream 5-1 f v", "HSET hash f v", &format!("SADD set{members}")] {
+        nodes.order(1, line);
+    }
+    write(nodes, "small", &[2, 3]);
+    nodes.until(3, "RAFT.DEBUG EXEC stray.set extra value", "1");
+    nodes.tap.hold(&format!("RAFT {} ", kinds::Comparison::Renew as u8));
+    nodes.order(1, "CONFIG SET raft.digest-interval 1");
+    nodes.tap.wait_held();
+    let rounds = || nodes.server(1).field("raft_digest_rounds").parse::<u64>().unwrap();
+    let before = rounds();
+    wait_for("a whole further round", PATIENCE, || rounds() >= before + 2);
+    nodes.tap.release();
+    wait_sent(nodes, &[kinds::Slices::Differs as u8, kinds::Slices::Unread as u8]);
+    nodes.order(1, "CONFIG SET raft.digest-interval 0");
+    nodes.until(3, "RAFT.DEBUG EXEC MGET key extra", "small (nil)");
+    nodes.order(1, "DEL list stream hash set");
 }
 
 fn repair(nodes: &mut Nodes) {
@@ -105,7 +137,11 @@ fn copy_and_move(nodes: &mut Nodes) {
     nodes.kill(8);
     nodes.shut_down(3);
     copy(&nodes.log(3), &nodes.log(7), |_| {});
+    // Node 2 relays the address only if it learns of it before its log has it.
+    nodes.tap.hold("MEMBER");
     nodes.start(7, &format!("{ARGUMENTS} id=3"));
+    wait_sent(nodes, &[kinds::Membership::AddressOf as u8]);
+    nodes.tap.release();
     nodes.until(1, "RAFT.INFO", &format!("addr={},", address(7).ip()));
     write(nodes, "moved", &[2, 7]);
 }
@@ -135,21 +171,130 @@ fn elect_and_remove(nodes: &mut Nodes) {
     nodes.server(successor).wait_leading();
 }
 
-#[test]
-fn frames_of_protocol_3_are_recorded_in_every_kind_and_encode_to_the_same_bytes() {
-    let recording = fs::read(super::recording("bbd4133a").join("frames")).unwrap();
-    let (mut input, mut parser) = (bytes::BytesMut::from(&recording[..]), FrameParser::default());
-    let (mut recorded, mut offset) = (BTreeSet::new(), 0);
+/// A second cluster, whose nodes have settings of their own and no other module.
+fn record_unshared(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
+    let mut nodes = Nodes::new(Some(module));
+    nodes.start(1, "");
+    nodes.order(1, "RAFT.CLUSTER INIT");
+    nodes.calm(1);
+    [2, 3].into_iter().for_each(|node| nodes.join(node, 1, "election-timeout=20000"));
+    write(&nodes, "value", &[2, 3]);
+    roll_back(&nodes);
+    fork(&nodes);
+    tell_troubles(&mut nodes);
+    nodes.tap.frames()
+}
+
+/// The leader executes a write that reaches nobody, and is replaced. Returns its successor.
+fn depose(nodes: &Nodes, leader: u8, line: &str) -> u8 {
+    let (words, others) = (Vec::from_iter(line.split(' ')), || (1..=3).filter(|node| *node != leader));
+    nodes.tap.hold(words.last().unwrap());
+    let mut client = nodes.server(leader).connect();
+    client.send(&words).unwrap();
+    nodes.tap.wait_held();
+    others().for_each(|node| drop(nodes.order(node, "CONFIG SET raft.election-timeout 1000")));
+    let leading = || others().find(|node| nodes.server(*node).field("raft_role") == "leader");
+    wait_for("another leader", PATIENCE, || leading().is_some());
+    others().for_each(|node| drop(nodes.order(node, "CONFIG SET raft.election-timeout 20000")));
+    let mut successor = None;
+    wait_for("it to serve", PATIENCE, || {
+        successor = leading().filter(|node| nodes.server(*node).connect().run("SET key value").is_ok());
+        successor.is_some()
+    });
+    nodes.tap.release();
+    successor.unwrap()
+}
+
+fn roll_back(nodes: &Nodes) {
+    nodes.order(1, "SET expiring value PXAT 9999999999999");
+    let leader = depose(nodes, 1, "MSET key v expiring v absent never-committed");
+    nodes.until(1, "INFO raft", "raft_partial_rollbacks:1");
+    // No leader sends so long a value.
+    nodes.order(leader, &format!("SETRANGE long {MAX_STATE_BYTES} v"));
+    (1..=3).for_each(|node| drop(nodes.until(node, "RAFT.DEBUG EXEC EXISTS long", "1")));
+    let successor = depose(nodes, leader, "APPEND long never-committed");
+    wait_sent(nodes, &[kinds::Rollback::Refused as u8]);
+    nodes.order(successor, "DEL long");
+    nodes.until(leader, "RAFT.DEBUG EXEC MGET key long", "value (nil)");
+    if successor != 1 {
+        nodes.until(successor, "RAFT.TRANSFER_LEADER 1", "OK");
+    }
+    write(nodes, "restored", &[2, 3]);
+}
+
+fn fork(nodes: &Nodes) {
+    nodes.while_dumping(2, "RAFT.DEBUG COMPACT", || {
+        nodes.order(3, "RAFT.DEBUG COMPACT ASYNC 1");
+        wait_sent(nodes, &[kinds::Fork::Busy as u8]);
+    });
+    // A fork is announced if it may come near the node's election timeout.
+    nodes.order(2, "CONFIG SET raft.request-timeout 4 raft.election-timeout 10");
+    nodes.until(2, "BGSAVE", "started");
+    nodes.order(2, "CONFIG SET raft.request-timeout 100 raft.election-timeout 20000");
+    wait_sent(nodes, &[kinds::Fork::Pause as u8, kinds::Fork::Noted as u8, kinds::Fork::Resumed as u8]);
+}
+
+/// Node 4 gets every trouble that facts can tell of, but for the shortage of memory, which node 5 has.
+fn tell_troubles(nodes: &mut Nodes) {
+    const NO_ROOM: &str = "election-timeout=20000 log-max-file-size=1000000gb";
+    nodes.join(5, 1, &format!("{NO_ROOM} persist=no id=0"));
+    let (authority, password) = (Authority::new(), nodes.directory(4).join("password"));
+    fs::create_dir_all(nodes.directory(4)).and_then(|()| fs::write(&password, "secret")).unwrap();
+    nodes.server_arguments += &format!(" {}", settings(&authority.issue("node4"), free_port()));
+    nodes.join(4, 1, &format!("{NO_ROOM} cluster-password= cluster-password-file=password"));
+    nodes.order(4, "CONFIG SET maxmemory 1 raft.priority 5");
+    fs::remove_file(password).unwrap();
+    for key in FACTS_SINCE_0_4 {
+        let is_told = || nodes.tap.frames().iter().any(|(_, frame)| keys_of_facts(frame).contains(key));
+        wait_for(&format!("the fact {key}"), PATIENCE, is_told);
+    }
+}
+
+/// Decodes the frames in `bytes`. Each must encode to its bytes again.
+pub fn decode_all(bytes: &[u8]) -> Vec<Frame> {
+    let (mut input, mut parser) = (bytes::BytesMut::from(bytes), FrameParser::default());
+    let (mut frames, mut offset) = (Vec::new(), 0);
     while let Some(frame) = parser.next(&mut input).unwrap() {
         let decoded = Frame::decode(frame.kind, &frame.header, &frame.payload);
-        let Encoded { kind, header, payloads } = decoded.unwrap_or_else(|error| panic!("{error}")).encode();
-        let end = recording.len() - input.len();
+        let decoded = decoded.unwrap_or_else(|error| panic!("{error}"));
+        let Encoded { kind, header, payloads } = decoded.encode();
+        let end = bytes.len() - input.len();
         let again = OutFrame { kind, header, payloads }.to_wire();
-        assert_eq!(again.escape_ascii().to_string(), recording[offset..end].escape_ascii().to_string());
-        recorded.insert(kind);
+        assert_eq!(again.escape_ascii().to_string(), bytes[offset..end].escape_ascii().to_string());
+        if let Frame::Slices(SliceFrame::Read { items, .. }) = &decoded {
+            assert_eq!(encode_items(&decode_items(items).expect("items")), items);
+        }
+        frames.push(decoded);
         offset = end;
     }
-    assert_eq!(offset, recording.len());
-    let claimed: BTreeSet<u8> = (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, 3)).collect();
+    assert_eq!(offset, bytes.len());
+    frames
+}
+
+/// The keys of all facts in these frames.
+pub fn keys_of_facts(frames: &[u8]) -> BTreeSet<String> {
+    let (mut keys, facts) = (BTreeSet::new(), (kinds::Membership::Facts as u8).to_string());
+    for frame in Message::take_all(&mut frames.to_vec()).iter().filter(|it| it.words()[1] == facts.as_bytes())
+    {
+        let text = String::from_utf8_lossy(frame.words()[2]);
+        keys.extend(text.lines().filter_map(|line| Some(line.split_once('=')?.0.to_owned())));
+    }
+    keys
+}
+
+pub fn assert_complete(frames: &[u8], protocol: u32) {
+    let recorded: BTreeSet<u8> = decode_all(frames).iter().map(|frame| frame.encode().kind).collect();
+    let claimed: BTreeSet<u8> = (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, protocol)).collect();
     assert_eq!(claimed, recorded, "a new kind needs a new protocol version");
+    if protocol >= SINCE_0_4 {
+        let keys = keys_of_facts(frames);
+        assert!(FACTS_SINCE_0_4.iter().all(|key| keys.contains(*key)), "{keys:?}");
+    }
+}
+
+#[test]
+fn frames_of_each_protocol_are_recorded_in_every_kind_and_encode_to_the_same_bytes() {
+    for (recording, protocol) in recordings() {
+        assert_complete(&fs::read(recording.join("frames")).unwrap(), protocol);
+    }
 }

@@ -1,7 +1,10 @@
 //! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its id and its host.
 
 use super::tap::{address, peer_address, Tap};
-use cluster::{holds_within, peer_port, Client, Server, Setup, Value, PATIENCE};
+use super::SINCE_0_4;
+use cluster::{holds_within, peer_port, wait_for, Client, Server, Setup, Value, PATIENCE};
+use nix::sys::signal::{kill, Signal};
+use nix::unistd::Pid;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,6 +14,8 @@ use tempfile::TempDir;
 pub const SOURCE: u8 = 1;
 pub const WITNESS: u8 = 2;
 pub const TARGET: u8 = 3;
+/// It is started where a story needs one.
+pub const GATEWAY: u8 = 7;
 /// The names under which their logs are recorded.
 pub const LOGS: [(u8, &str); 3] = [(SOURCE, "raftlog"), (WITNESS, "witness"), (TARGET, "target")];
 
@@ -60,8 +65,11 @@ impl Nodes {
     }
 
     /// Starts group `a` from a recording. The log of [`TARGET`] is in place for its start.
-    pub fn recorded(module: Option<PathBuf>, recording: &Path) -> Nodes {
+    pub fn recorded(module: Option<PathBuf>, recording: &Path, protocol: u32) -> Nodes {
         let mut nodes = Nodes::new(module);
+        if protocol < SINCE_0_4 {
+            nodes.tap.refuse_receipts();
+        }
         for (node, name) in LOGS {
             copy(&recording.join(name), &nodes.log(node), |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
         }
@@ -102,6 +110,32 @@ impl Nodes {
         self.tap.route(addr, port);
         self.tap.route(peer_addr, listen);
         self.servers.insert(node, Server::start(setup));
+    }
+
+    /// Starts [`GATEWAY`], and waits until it taps `member`.
+    pub fn start_gateway(&mut self, member: u8) {
+        let member = address(member);
+        self.start(
+            GATEWAY,
+            &format!("gateway=yes seeds={member} election-timeout=20000 leader-wait-ms=60000"),
+        );
+        self.until(GATEWAY, "INFO raft", &format!("raft_gateway_member:{member}"));
+    }
+
+    /// Runs `meanwhile` while the dump that `command` asks for stands still. The node must have a key.
+    pub fn while_dumping(&self, node: u8, command: &str, meanwhile: impl FnOnce()) {
+        self.order(node, "CONFIG SET rdb-key-save-delay 1000000000");
+        let mut administrator = self.server(node).connect();
+        administrator.send(&command.split(' ').collect::<Vec<_>>()).unwrap();
+        let (pid, mut child) = (self.server(node).pid().unwrap(), None);
+        wait_for("the child", PATIENCE, || {
+            child =
+                fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap().trim().parse().ok();
+            child.is_some()
+        });
+        meanwhile();
+        self.order(node, "CONFIG SET rdb-key-save-delay 0");
+        kill(Pid::from_raw(child.unwrap()), Signal::SIGKILL).expect("it lives still");
     }
 
     pub fn kill(&mut self, node: u8) {

@@ -1,21 +1,23 @@
 //! Records a release into `tests/fixtures/released/`. The README there has the command.
 
 use super::conversations::{self, Story};
-use super::nodes::{copy, files, Nodes};
-use super::{forms, frames, recording, stored};
-use cluster::{seconds, serial, wait_for, PATIENCE};
+use super::nodes::{copy, files};
+use super::{backups, forms, frames, recording, stored};
+use cluster::{seconds, serial};
+use redisraft::link::PROTOCOL_VERSION;
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Of each kind, one frame of each length is kept: the shortest ones, and the longest below the limit.
+/// Of each kind, one frame of each length is kept: the shortest ones, and the longest below the limit. Facts count as
+/// another kind for each set of keys.
 const FRAMES_OF_A_KIND: usize = 12;
 const MAX_FRAME_BYTES: usize = 2048;
 
 #[test]
 #[ignore = "a program that records the release whose commit is in RELEASE"]
 fn record() {
-    let _serial = serial(seconds(300));
+    let _serial = serial(seconds(900));
     let release = std::env::var("RELEASE").expect("RELEASE names the commit of the release");
     let (module, target) = (crate::upgrade::released_module(&release), recording(&release));
     assert!(!target.join("frames").exists(), "{} is recorded already", target.display());
@@ -27,24 +29,25 @@ fn record() {
     let scratch = tempfile::tempdir().unwrap();
     let to = scratch.path();
     stored::record(module.clone(), to);
-    let story = Story::play(Some(module.clone()), to);
+    let story = Story::play(Some(module.clone()), to, PROTOCOL_VERSION);
     story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));
+    story.findings.iter().for_each(|(name, lines)| fs::write(to.join(name), lines).unwrap());
     fs::write(to.join("secret"), forms::hex(&story.secret()) + "\n").unwrap();
     let mut all = story.nodes.tap.frames();
     drop(story);
     all.extend(frames::record(module.clone()));
-    fs::write(to.join("frames"), select(all)).unwrap();
-    if !target.join("backups").exists() {
-        record_backups(module, to);
-    }
+    let selected = select(all);
+    frames::assert_complete(&selected, PROTOCOL_VERSION);
+    fs::write(to.join("frames"), selected).unwrap();
+    backups::record(module, to);
     assert_anonymous(to);
     copy(to, &target, |_| {});
 }
 
 fn select(all: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
-    let mut kinds = BTreeMap::<u8, BTreeMap<usize, Vec<u8>>>::new();
+    let mut kinds = BTreeMap::<_, BTreeMap<usize, Vec<u8>>>::new();
     for (kind, frame) in all.into_iter().filter(|(_, frame)| frame.len() < MAX_FRAME_BYTES) {
-        kinds.entry(kind).or_default().insert(frame.len(), frame);
+        kinds.entry((kind, frames::keys_of_facts(&frame))).or_default().insert(frame.len(), frame);
     }
     let select = |mut frames: BTreeMap<usize, Vec<u8>>| {
         let longest = frames.pop_last();
@@ -53,39 +56,16 @@ fn select(all: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
     kinds.into_values().flat_map(select).collect()
 }
 
-/// Two backups, and files of entries of a node that was shut down and of one that was killed.
-fn record_backups(module: PathBuf, to: &Path) {
-    let mut nodes = Nodes::new(Some(module));
-    let directory = nodes.directory(1).join("backups");
-    fs::create_dir_all(&directory).unwrap();
-    for (round, stop) in [Nodes::shut_down, Nodes::kill].into_iter().enumerate() {
-        nodes.start(1, "backup-dir=backups share-config=yes");
-        if round == 0 {
-            nodes.order(1, "RAFT.CLUSTER INIT");
-        }
-        nodes.order(1, "INCR rounds");
-        nodes.until(1, "RAFT.BACKUP NOW", "OK ");
-        nodes.order(1, &format!("SET after-backup:{round} v"));
-        let second = crate::restore::next_second();
-        wait_for("the entries to be saved", PATIENCE, || {
-            nodes
-                .server(1)
-                .field("raft_backup_covered_time")
-                .parse()
-                .is_ok_and(|saved: u64| saved + 1 >= second)
-        });
-        stop(&mut nodes, 1);
-    }
-    copy(&directory, &to.join("backups"), |_| {});
-}
-
 fn assert_anonymous(path: &Path) {
     if path.is_dir() {
         return files(path).iter().for_each(|file| assert_anonymous(file));
     }
     let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
-    for name in [env!("CARGO_MANIFEST_DIR"), std::env::temp_dir().to_str().unwrap(), host.trim()] {
+    let temporary = std::env::temp_dir();
+    // A name of two or three letters tells nothing, and checksums have it by chance.
+    let host = Some(host.trim()).filter(|name| name.len() > 3);
+    for name in [env!("CARGO_MANIFEST_DIR"), temporary.to_str().unwrap()].into_iter().chain(host) {
         assert!(!text.contains(name), "{} names this machine: {name}", path.display());
     }
 }

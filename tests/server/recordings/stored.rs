@@ -1,9 +1,11 @@
 //! The directories that a release has left in the middle of a move: how they are made, and what servers of today find there.
 
-use super::nodes::{copy, files, Nodes, LOGS, SOURCE, TARGET, WITNESS};
+use super::nodes::{copy, files, Nodes, GATEWAY, LOGS, SOURCE, TARGET, WITNESS};
 use super::tap::address;
-use super::{recording, RELEASES};
-use cluster::{seconds, serial, wait_for, PATIENCE};
+use super::{recordings, RELEASES, SINCE_0_4};
+use cluster::{seconds, serial, wait_for, Value, PATIENCE};
+use redisraft::model::receipts::Logged;
+use redisraft::model::tap::{Heard, News};
 use std::path::{Path, PathBuf};
 
 pub const CLUSTER_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -27,6 +29,9 @@ const MOVING: [(&str, &str, &str); 3] = [
     ("RAFT.ONCE m# 1 INCRBY {m}count:# 5", "RAFT.ONCE m# 1 INCRBY {m}count:# 5", "5"),
 ];
 const PARTS: [&str; 2] = ["snapshot", "log"];
+/// The spellings of the deletions that the server makes by itself. Each is also the name of its key.
+const EVICTIONS: [&str; 2] = ["DeL", "UnLINK"];
+const EXPIRIES: [&str; 2] = ["dEL", "uNLINK"];
 
 /// Runs the deployment up to the moment at which the source has its fence and the target has copied the keys.
 pub fn record(module: PathBuf, to: &Path) {
@@ -36,22 +41,25 @@ pub fn record(module: PathBuf, to: &Path) {
         nodes.order(node, &format!("RAFT.CLUSTER INIT {id}"));
     }
     nodes.join(WITNESS, SOURCE, "share-config=yes witness=yes");
-    let write = |part| {
+    let write = |nodes: &Nodes, part| {
         for (write, ..) in STAYING.iter().chain(&MOVING) {
             nodes.order(SOURCE, &write.replace('#', part));
         }
     };
+    evict(&nodes);
     nodes.order(SOURCE, "ACL SETUSER deleted on >deleted");
     assert_eq!(nodes.server(SOURCE).connect().call(&["FUNCTION", "LOAD", LIBRARY]).unwrap().text(), "shop");
     nodes.order(SOURCE, "RAFT.GROUP INIT a");
     nodes.order(TARGET, &format!("RAFT.GROUP JOIN b {}", address(SOURCE)));
     nodes.until(TARGET, "ACL USERS", "deleted");
     nodes.order(SOURCE, "CONFIG SET maxmemory-samples 7 raft.follower-proxy yes");
-    write("snapshot");
+    write(&nodes, "snapshot");
     for node in [SOURCE, WITNESS, TARGET] {
         nodes.until(node, "RAFT.DEBUG COMPACT", "OK");
     }
-    write("log");
+    write(&nodes, "log");
+    expire(&nodes);
+    forward(&mut nodes);
     nodes.order(SOURCE, "ACL DELUSER deleted");
     nodes.order(SOURCE, "CONFIG SET raft.sentinel-name shop");
     (1..=20).for_each(|number| drop(nodes.order(SOURCE, &format!("SET key:{number} value:{number}"))));
@@ -77,6 +85,66 @@ pub fn record(module: PathBuf, to: &Path) {
     }
 }
 
+/// Takes every key that has a time to live, so it comes before the other writes.
+fn evict(nodes: &Nodes) {
+    for (key, is_lazy) in EVICTIONS.into_iter().zip(["no", "yes"]) {
+        nodes.order(SOURCE, &format!("SET {key} v EX 1000"));
+        nodes.order(SOURCE, &format!("CONFIG SET lazyfree-lazy-eviction {is_lazy}"));
+        nodes.order(SOURCE, "CONFIG SET maxmemory-policy volatile-random maxmemory 1b");
+        nodes.until(SOURCE, &format!("TYPE {key}"), "none");
+        nodes.order(SOURCE, "CONFIG SET maxmemory-policy noeviction maxmemory 0");
+    }
+}
+
+fn expire(nodes: &Nodes) {
+    for (key, is_lazy) in EXPIRIES.into_iter().zip(["no", "yes"]) {
+        nodes.order(SOURCE, &format!("CONFIG SET lazyfree-lazy-expire {is_lazy}"));
+        nodes.order(SOURCE, &format!("SET {key} v PX 1"));
+        nodes.until(SOURCE, &format!("TYPE {key}"), "none");
+    }
+}
+
+/// A forwarded write loses its connection, and is sent again. The leader logs the closing, and then the reply.
+fn forward(nodes: &mut Nodes) {
+    nodes.start_gateway(SOURCE);
+    nodes.tap.cut_at("INCRBY forwarded");
+    assert_eq!(nodes.order(GATEWAY, "INCRBY forwarded 5").integer(), 5);
+    nodes.kill(GATEWAY);
+}
+
+/// A gateway is told what the remarks and spellings in the recorded log mean, and a reader of the changes sees neither.
+fn assert_remarks(nodes: &Nodes, recording: &Path) {
+    let log = std::fs::read(recording.join("raftlog/0000000001.log")).unwrap();
+    let log = String::from_utf8_lossy(&log);
+    let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
+    let origin = u64::from_str_radix(origin, 16).unwrap();
+    let Value::Bulk(answer) = nodes.order(SOURCE, &format!("RAFT.TAP {origin} 1 0 0 2 0 60000000")) else {
+        panic!("no bulk string")
+    };
+    let News { heard, logged, .. } = News::decode(&answer).unwrap();
+    let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
+        Logged::Receipt(it) => (it.is_last, it.begun, it.offset, &it.output[..]),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(receipts), [(true, 0, 0, &b""[..]), (false, 1, 0, b":5\r\n")]);
+    let lapses = heard.iter().map(|it| match it {
+        Heard::Lapse { database: 0, lapse, key } => (lapse.event(), &key[..]),
+        other => panic!("{other:?}"),
+    });
+    let of =
+        |event: &'static str, keys: [&'static str; 2]| keys.map(|key| (event.as_bytes(), key.as_bytes()));
+    assert_eq!(Vec::from_iter(lapses), [of("evicted", EVICTIONS), of("expired", EXPIRIES)].concat());
+
+    let changes = nodes.order(SOURCE, "RAFT.CHANGES 1 COUNT 1000").text();
+    assert!(changes.contains("INCRBY forwarded 5") && !changes.contains("raft receipts"), "{changes}");
+    for key in [EVICTIONS, EXPIRIES].concat() {
+        assert!(log.contains(&format!("{key}\r\n${}\r\n{key}\r\n", key.len())), "{key}");
+        assert!(changes.contains(&format!("{} {key}", key.to_uppercase())), "{key}: {changes}");
+        assert_eq!(nodes.order(SOURCE, &format!("EXISTS {key}")).integer(), 0);
+    }
+    assert_eq!(nodes.order(SOURCE, "GET forwarded").text(), "5");
+}
+
 #[track_caller]
 fn assert_reads(nodes: &Nodes, node: u8, table: &[(&str, &str, &str)]) {
     for (part, (_, read, reply)) in PARTS.iter().flat_map(|part| table.iter().map(move |row| (part, row))) {
@@ -99,13 +167,16 @@ fn undo(recording: &Path) -> String {
 
 #[test]
 fn recorded_groups_have_their_data_and_finish_their_move() {
-    let _serial = serial(seconds(120));
-    for release in RELEASES {
-        let mut nodes = Nodes::recorded(None, &recording(release));
+    let _serial = serial(seconds(120) * RELEASES.len() as u32);
+    for (recording, protocol) in recordings() {
+        let mut nodes = Nodes::recorded(None, &recording, protocol);
         assert_reads(&nodes, SOURCE, &STAYING);
         assert_eq!(nodes.order(SOURCE, "FCALL price 0").integer(), 7);
         assert_eq!(nodes.order(SOURCE, "GET restored").text(), "before");
         [SOURCE, WITNESS].into_iter().for_each(|node| assert_configuration(&nodes, node));
+        if protocol >= SINCE_0_4 {
+            assert_remarks(&nodes, &recording);
+        }
 
         // The target may own the slot already, so the fence stands while it is down.
         nodes.order(SOURCE, "CONFIG SET raft.leader-wait-ms 10");
@@ -119,15 +190,15 @@ fn recorded_groups_have_their_data_and_finish_their_move() {
         assert_reads(&nodes, TARGET, &MOVING);
         assert_eq!(nodes.order(TARGET, "ACL USERS").text(), "default log peer snapshot");
         let refusal = format!("the slots {SLOT} have changed their owner");
-        nodes.until(SOURCE, &format!("RAFT.RESTORE {}", undo(&recording(release))), &refusal);
+        nodes.until(SOURCE, &format!("RAFT.RESTORE {}", undo(&recording)), &refusal);
     }
 }
 
 #[test]
 fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
-    let _serial = serial(seconds(120));
-    for release in RELEASES {
-        let mut nodes = Nodes::recorded(None, &recording(release));
+    let _serial = serial(seconds(120) * RELEASES.len() as u32);
+    for (recording, protocol) in recordings() {
+        let mut nodes = Nodes::recorded(None, &recording, protocol);
         nodes.tap.hold(" SCAN ");
         nodes.start(TARGET, "");
         let moves = nodes.order(SOURCE, "RAFT.SLOTS MOVES").text();
@@ -136,7 +207,7 @@ fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
         assert_reads(&nodes, SOURCE, &MOVING);
 
         // Without its files, the restore is found by its receipt in the log.
-        let undo = undo(&recording(release));
+        let undo = undo(&recording);
         nodes.until(SOURCE, &format!("RAFT.RESTORE {undo}"), ".aof");
         std::fs::remove_dir_all(nodes.undo(SOURCE)).unwrap();
         nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &undo));

@@ -3,9 +3,9 @@
 //! The addresses are fixed, because recorded logs and maps name them. A test binds them all before it starts a node, so a
 //! node on a recorded directory dials only that test's own sockets. Other tests wait for the addresses meanwhile.
 //!
-//! It refuses receipts as a node of 0.3 does, so the nodes say to each other what they would say to that release.
+//! It can refuse receipts, or name protocol 3, as a node of 0.3 does. The nodes then say what they would say to that release.
 
-use cluster::{millis, wait_for, PATIENCE};
+use cluster::{encode, millis, wait_for, PATIENCE};
 use redisraft::resp::{parse_long_reply, Reply};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -42,6 +42,21 @@ impl Message {
         messages
     }
 
+    /// Joins each note of a leader and the reply after it into an array, so that each request has one answer.
+    pub fn join_notes(answers: &[Message]) -> Vec<Message> {
+        let (mut joined, mut answers) = (Vec::new(), answers.iter().cloned());
+        while let Some(answer) = answers.next() {
+            joined.extend(match is_note(&answer.value) {
+                true => answers.next().map(|reply| Message {
+                    bytes: [answer.bytes, reply.bytes].concat(),
+                    value: Reply::Array(vec![answer.value, reply.value]),
+                }),
+                false => Some(answer),
+            });
+        }
+        joined
+    }
+
     /// All strings and numbers, joined by blanks.
     pub fn text(&self) -> String {
         text(&self.value)
@@ -54,6 +69,10 @@ impl Message {
             .filter_map(|it| if let Reply::Bulk(word) = it { Some(&word[..]) } else { None })
             .collect()
     }
+}
+
+pub fn is_note(answer: &Reply) -> bool {
+    matches!(answer, Reply::Error(text) if text.starts_with("NOTE "))
 }
 
 fn text(value: &Reply) -> String {
@@ -88,6 +107,9 @@ struct State {
     has_held: bool,
     /// The held request ends its connection instead of arriving.
     cuts: bool,
+    refuses_receipts: bool,
+    /// New links to this address agree on protocol 3.
+    of_protocol_3: Option<SocketAddr>,
     is_stopped: bool,
 }
 
@@ -123,19 +145,25 @@ impl Shared {
         let mut state = self.lock();
         let number = state.connections.len();
         state.connections.push(Connection { to, requests: Vec::new(), replies: Vec::new() });
+        let (refuses_receipts, is_of_protocol_3) = (state.refuses_receipts, state.of_protocol_3 == Some(to));
         drop(state);
+        let names_version = |message: &Message, word| is_of_protocol_3 && message.text().starts_with(word);
         thread::scope(|scope| {
             scope.spawn(|| {
                 pump(&acceptor, &dialler, |reply| {
                     self.lock().connections[number].replies.push(reply.clone());
-                    (&dialler).write_all(&reply.bytes).is_ok()
+                    let bytes = if names_version(reply, "PONG ") { b"+PONG 3\r\n" } else { &reply.bytes[..] };
+                    (&dialler).write_all(bytes).is_ok()
                 })
             });
             pump(&dialler, &acceptor, |request| {
-                if request.text() == "RAFT.FORWARD RECEIPTS" {
+                if refuses_receipts && request.text() == "RAFT.FORWARD RECEIPTS" {
                     return (&dialler).write_all(NO_RECEIPTS).is_ok();
                 }
                 self.lock().connections[number].requests.push(request.clone());
+                if names_version(request, "PING ") {
+                    return (&acceptor).write_all(&encode(&["PING", "3"])).is_ok();
+                }
                 self.admit(request) && (&acceptor).write_all(&request.bytes).is_ok()
             });
         });
@@ -196,6 +224,15 @@ impl Tap {
         self.shared.lock().routes.remove(&address);
     }
 
+    pub fn refuse_receipts(&self) {
+        self.shared.lock().refuses_receipts = true;
+    }
+
+    /// From now on the links to this address begin with protocol 3, and no others.
+    pub fn limit_to_protocol_3(&self, address: Option<SocketAddr>) {
+        self.shared.lock().of_protocol_3 = address;
+    }
+
     /// From now on the requests with this text wait, and no others.
     pub fn hold(&self, text: &str) {
         let mut state = self.shared.lock();
@@ -217,10 +254,19 @@ impl Tap {
         (state.held_text, state.cuts) = (Some(text.into()), true);
     }
 
+    /// Waits for a request or an answer with this text at `to`, even if its call has not ended.
+    pub fn wait_seen(&self, to: SocketAddr, text: &str) {
+        let has_it =
+            |it: &Connection| it.requests.iter().chain(&it.replies).any(|it| it.text().contains(text));
+        wait_for(&format!("'{text}' at {to}"), PATIENCE, || {
+            self.shared.lock().connections.iter().any(|it| it.to == to && has_it(it))
+        });
+    }
+
     /// The calls of each connection to a wanted address.
     fn calls(&self, is_wanted: impl Fn(SocketAddr) -> bool) -> Vec<Vec<Call>> {
         let calls = |it: &Connection| {
-            let pairs = it.requests.iter().cloned().zip(it.replies.iter().cloned());
+            let pairs = it.requests.iter().cloned().zip(Message::join_notes(&it.replies));
             pairs.map(|(request, reply)| Call { request, reply }).collect()
         };
         self.shared.lock().connections.iter().filter(|it| is_wanted(it.to)).map(calls).collect()
@@ -234,7 +280,8 @@ impl Tap {
     /// Waits for a call at `to` whose request and reply have these texts. Returns the calls of its connection up to it.
     pub fn conversation(&self, to: SocketAddr, request: &str, reply: &str) -> Vec<Call> {
         let is_it = |call: &Call| {
-            let is_refused = matches!(call.reply.value, Reply::Error(_)) && !reply.starts_with("ERR");
+            let is_refused =
+                matches!(call.reply.value, Reply::Error(_)) && !["ERR", "MOVED"].contains(&reply);
             !is_refused && call.request.text().contains(request) && call.reply.text().contains(reply)
         };
         let mut found = None;

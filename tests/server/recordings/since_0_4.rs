@@ -1,0 +1,192 @@
+//! The part of the [`Story`] that needs release 0.4: slices, the errands of forwarding, and a gateway.
+
+use super::conversations::{Story, JOINER};
+use super::forms::{hex, hide_dotted};
+use super::frames::decode_all;
+use super::nodes::{GATEWAY, SOURCE, WITNESS};
+use super::tap::{address, peer_address, Message};
+use cluster::{encode, wait_for, Connection, PATIENCE};
+use redisraft::log::Reader;
+use redisraft::model::receipts::effects_length;
+use redisraft::model::tap::name_of;
+use redisraft::node::frames::{kinds, Frame, SliceFrame};
+use redisraft::slices::{decode_items, encode_items, Seen};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+/// A value of each type. All are short, as chance decides the parts of long ones.
+const COMPARED: [&str; 7] = [
+    "SET compared:text v",
+    "SET compared:expiring 12 PXAT 9999999999999",
+    "RPUSH compared:list a 1",
+    "SADD compared:set a 1",
+    "ZADD compared:ranks 1.5 a 2 b",
+    "HSET compared:hash f v g 1",
+    "XADD compared:stream 5-1 f v",
+];
+/// A write of 8 MiB, after which a leader splits its turn.
+const LONG_WRITE: &str = "redis.call('SET', KEYS[1], string.rep(string.rep('x', 8192), 1024))";
+
+impl Story {
+    /// The joiner follows, and has purged its log. In the end the cluster has another secret.
+    pub fn play_since_0_4(&mut self) {
+        self.compare_in_slices();
+        self.settle_scripts();
+        self.lose_connections();
+        self.recall();
+        self.serve_gateway();
+        self.find_remarks();
+    }
+
+    /// Nodes of two releases take each other's datasets for wrong unless they compute the same digests.
+    fn compare_in_slices(&mut self) {
+        let nodes = &self.nodes;
+        COMPARED.iter().for_each(|line| drop(nodes.order(SOURCE, line)));
+        nodes.order(SOURCE, "CONFIG SET raft.digest-interval 1");
+        nodes.until(SOURCE, "INFO raft", "raft_digest_equal_nodes:2");
+        nodes.order(SOURCE, "CONFIG SET raft.digest-interval 0");
+        let of_kind = |kind: kinds::Slices| {
+            let frames = nodes.tap.frames().into_iter().filter(|(sent, _)| *sent == kind as u8);
+            frames.flat_map(|(_, frame)| decode_all(&frame)).collect::<Vec<_>>()
+        };
+        let (mut asked, mut lines) = (BTreeMap::new(), BTreeSet::new());
+        let readouts = of_kind(kinds::Slices::Readout);
+        for frame in of_kind(kinds::Slices::Read).into_iter().chain(readouts) {
+            match frame {
+                Frame::Slices(SliceFrame::Read { id, items, .. }) => {
+                    asked.insert(id.number, decode_items(&items).expect("items"));
+                }
+                Frame::Slices(SliceFrame::Reply { id, readout: Ok(readout) }) => {
+                    let read = asked[&id.number].iter().zip(readout.seen);
+                    for (item, seen) in read.filter(|(item, _)| item.key.starts_with(b"compared:")) {
+                        let Seen::Value(digest) = seen else { panic!("{item:?} is {seen:?}") };
+                        let key = item.key.escape_ascii();
+                        lines.insert(format!("{key} {} {digest:016x}\n", hex(&encode_items([item]))));
+                    }
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!(lines.len(), COMPARED.len(), "{lines:?}");
+        self.findings.insert("digests", lines.into_iter().collect());
+    }
+
+    /// The joiner fetches a script that only the leader has, and gives it to the leader of a later term.
+    fn settle_scripts(&mut self) {
+        let hash = self.nodes.order(SOURCE, "SCRIPT LOAD return(7)").text();
+        let call = format!("EVALSHA {hash} 1 own:1");
+        assert_eq!(self.nodes.order(JOINER, &call).integer(), 7);
+        for (from, to) in [(SOURCE, JOINER), (JOINER, SOURCE)] {
+            self.nodes.until(from, &format!("RAFT.TRANSFER_LEADER {to}"), "OK");
+            self.nodes.server(to).wait_leading();
+        }
+        assert_eq!(self.nodes.order(JOINER, &call).integer(), 7);
+        self.keep("receipts", SOURCE, &[("FORWARD FETCH", ""), ("EVALSHA", ""), ("FORWARD GIVE", "")]);
+    }
+
+    /// What the joiner needs to send commands again: the closing of a connection, and the notes on `WATCH` and `$`.
+    fn lose_connections(&mut self) {
+        let (nodes, mut client) = (&self.nodes, self.nodes.server(JOINER).connect());
+        nodes.tap.cut_at("INCRBY own:count");
+        assert_eq!(client.run("INCRBY own:count 42").integer(), 42);
+
+        assert!(client.run("WATCH own:2").is_ok());
+        nodes.tap.cut_at("GET own:2");
+        let replies = ["GET own:2", "MULTI", "APPEND own:2 w", "EXEC"].map(|line| client.run(line));
+        assert!(replies[3].array().len() == 1, "{replies:?}");
+
+        client.send(&["XREAD", "BLOCK", "0", "STREAMS", "compared:stream", "$"]).unwrap();
+        nodes.tap.wait_seen(address(SOURCE), "NOTE 5-1");
+        nodes.order(SOURCE, "XADD compared:stream 6-1 f w");
+        assert_eq!(client.receive().unwrap().text(), "compared:stream 6-1 f w");
+        // A closing has no tag, and so a connection of its own.
+        self.keep_connection("receipts", SOURCE, "FORWARD CLOSE");
+        let requests = ["INCRBY own:count", "WATCHED SINCE", "XREAD"];
+        self.keep("receipts", SOURCE, &requests.map(|request| (request, "")));
+    }
+
+    /// A command begins to wait while the witness seems to be of release 0.3, and so has no tag.
+    fn recall(&mut self) {
+        self.nodes.tap.limit_to_protocol_3(Some(peer_address(WITNESS)));
+        self.nodes.start(WITNESS, "witness=yes");
+        wait_for("a command without a tag", PATIENCE, || {
+            self.nodes.order(JOINER, "GET own:untagged");
+            self.nodes.tap.all_calls().iter().any(|call| call.request.text() == "GET own:untagged")
+        });
+        let mut worker = self.nodes.server(JOINER).connect();
+        worker.send(&["BLPOP", "own:jobs", "0"]).unwrap();
+        self.nodes.tap.wait_seen(address(SOURCE), "BLPOP");
+        self.nodes.tap.limit_to_protocol_3(None);
+        self.nodes.start(WITNESS, "witness=yes");
+        self.keep("receipts", SOURCE, &[("FORWARD RECALL", ""), ("BLPOP", "MOVED")]);
+        self.nodes.order(SOURCE, "RPUSH own:jobs job");
+        assert_eq!(worker.receive().unwrap().text(), "own:jobs job");
+        self.keep("receipts", SOURCE, &[("BLPOP", "job")]);
+    }
+
+    /// Keeps the joiner's first answer with this text. Waiting for it keeps later news out of it.
+    fn keep_news(&mut self, text: &str) {
+        self.keep("gateway", JOINER, &[("RAFT.TAP", text)]);
+    }
+
+    /// The gateway gets an answer with each kind of line.
+    fn serve_gateway(&mut self) {
+        // The joiner has all entries so far, and hears the witness.
+        self.nodes.order(SOURCE, "SET own:3 v");
+        self.nodes.until(JOINER, "RAFT.DEBUG EXEC GET own:3", "v");
+        self.nodes.until(WITNESS, "INFO raft", "raft_state:up");
+        self.nodes.start_gateway(JOINER);
+        self.keep_news("SECRET");
+        let mut client = self.nodes.server(GATEWAY).connect();
+        assert!(client.run("AUTH peer secret").is_ok());
+        self.nodes.tap.cut_at("INCRBY own:count");
+        assert_eq!(client.run("INCRBY own:count 1").integer(), 43);
+        // Only the question that confirms a login has no origin.
+        self.keep("gateway", JOINER, &[("RAFT.TAP 0 ", "")]);
+        ["RECEIPT", ":43\r\n"].into_iter().for_each(|text| self.keep_news(text));
+
+        client.run("PSUBSCRIBE *");
+        self.nodes.order(SOURCE, "PUBLISH news again");
+        self.keep_news("MESSAGE");
+        self.nodes.order(SOURCE, "SET own:brief v PX 1");
+        self.keep_news("LAPSE");
+
+        let mut writer = self.nodes.server(SOURCE).connect();
+        let turn = [encode(&["EVAL", LONG_WRITE, "1", "own:long"]), encode(&["DEL", "own:long"])];
+        writer.send_raw(&turn.concat()).unwrap();
+        assert_eq!([(); 2].map(|()| writer.receive().unwrap())[1].integer(), 1);
+        self.keep_news("SPLIT");
+
+        // The question of a gateway that was cut off for so long that its next entry is purged.
+        let question = format!("RAFT.TAP 1 1 {} {} 2 0 60000000", name_of(&self.secret()), u64::MAX);
+        Connection::open_at(address(JOINER)).unwrap().run(&question);
+        self.keep_news("UNHEARD");
+
+        self.nodes.until(SOURCE, "RAFT.ROTATE_SECRET", "OK");
+        self.keep_news("LOGIN");
+        self.nodes.kill(GATEWAY);
+    }
+
+    /// The last remark of each kind in the leader's log. The entry of a split turn is too long for a recording.
+    fn find_remarks(&mut self) {
+        let mut last = BTreeMap::new();
+        let kinds = [" closed\n", " :43\r\n", "raft split ", "raft joined "];
+        wait_for("the remarks to be read", PATIENCE, || {
+            let scan = Reader::open(&self.nodes.log(SOURCE)).unwrap().scan(&mut |read| {
+                let payload = read.record.payload;
+                for remark in Message::take_all(&mut payload[effects_length(payload)..].to_vec()) {
+                    let text = remark.text();
+                    last.extend(kinds.iter().position(|kind| text.contains(kind)).map(|kind| (kind, text)));
+                }
+                ControlFlow::Continue(())
+            });
+            scan.is_ok() && last.len() == kinds.len()
+        });
+        let line = |remark: String| {
+            // The name of the batch, or the number of the turn.
+            let name = remark.split(' ').nth(3).expect("a name");
+            format!("{}\n", remark.replacen(name, &hide_dotted(name), 1).escape_default())
+        };
+        self.findings.insert("remarks", last.into_values().map(line).collect());
+    }
+}
