@@ -19,6 +19,17 @@ pub fn former_module() -> PathBuf {
     std::env::var_os("FORMER_MODULE").map_or_else(|| released_module(LAST_RELEASE), |path| built(path.into()))
 }
 
+/// That module if it is older than release 0.3.0, and else the one of 0.3.0.
+fn former_module_before_0_4() -> PathBuf {
+    let former = former_module();
+    let is_older = ["7d78648", "57a3e76"].iter().any(|it| former.ends_with(format!("{it}/libredisraft.so")));
+    if is_older {
+        former
+    } else {
+        released_module("bbd4133a")
+    }
+}
+
 fn built(module: PathBuf) -> PathBuf {
     module.canonicalize().unwrap_or_else(|error| {
         panic!("{}: {error}; `scripts/upgrade.sh --build` builds the modules of releases", module.display())
@@ -172,9 +183,10 @@ fn the_data_of_the_former_version_grows_to_two_groups() {
 
 /// Its disk may be too small for a long log.
 #[test]
-fn a_node_of_the_former_version_is_sent_a_snapshot_after_an_absence_as_before() {
+fn a_node_of_a_release_before_0_4_is_sent_a_snapshot_after_an_absence_as_before() {
     let _serial = serial(seconds(400));
-    let mut options = Options { library: Some(former_module()), ..crate::snapshot::growth::options() };
+    let library = Some(former_module_before_0_4());
+    let mut options = Options { library, ..crate::snapshot::growth::options() };
     options.module_arguments.extend(CALM.map(str::to_string));
     let mut cluster = Cluster::start_with(&options);
     for node in [0, 1] {

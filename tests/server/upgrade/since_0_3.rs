@@ -1,6 +1,6 @@
 //! Upgrades with what came in release 0.3: shared users and settings, backups, witnesses and groups.
 
-use super::{former_module, upgrade};
+use super::{former_module, released_module, upgrade};
 use crate::backups::{back_up, load_export};
 use crate::digest::slices::{counters, wait_for_agreement};
 use crate::restore::{next_second, restore};
@@ -18,6 +18,11 @@ fn former(size: usize, arguments: &[&str]) -> Options {
         module_arguments: module_arguments.collect(),
         ..Options::default()
     }
+}
+
+/// For tests of what ends when the last node has release 0.4.
+fn of_0_3(size: usize, arguments: &[&str]) -> Options {
+    Options { library: Some(released_module("bbd4133a")), ..former(size, arguments) }
 }
 
 #[track_caller]
@@ -163,7 +168,7 @@ fn slots_users_and_messages_move_between_groups_of_both_versions() {
 #[test]
 fn the_periodic_comparison_forks_until_the_last_node_is_upgraded() {
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_with(&former(3, &["digest-interval=1"]));
+    let mut cluster = Cluster::start_with(&of_0_3(3, &["digest-interval=1"]));
     order(&cluster, 0, "SET key value");
     (1..3).for_each(|node| upgrade(&mut cluster, node, false));
     cluster.wait_converged();
@@ -180,7 +185,7 @@ fn the_periodic_comparison_forks_until_the_last_node_is_upgraded() {
 #[test]
 fn a_worker_that_waits_through_the_upgrade_gets_its_job_from_the_log() {
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_with(&Options { proxied: true, ..former(3, &["follower-proxy=yes"]) });
+    let mut cluster = Cluster::start_with(&Options { proxied: true, ..of_0_3(3, &["follower-proxy=yes"]) });
     (0..2).for_each(|node| upgrade(&mut cluster, node, false));
     cluster.wait_converged();
     cluster.transfer(0);
