@@ -76,10 +76,10 @@ impl SimDisk {
         true
     }
 
-    /// All files, as a backup takes them while no process runs.
+    /// All files at one moment: when all calls that are under way have happened.
     pub fn copy(&self) -> BTreeMap<String, Content> {
         let state = self.state();
-        state.names.iter().map(|(name, content)| (name.clone(), state.contents[*content].clone())).collect()
+        state.names.iter().map(|(name, content)| (name.clone(), state.settled(*content))).collect()
     }
 
     /// These files, and no others, are there from now on.

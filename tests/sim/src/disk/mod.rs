@@ -350,6 +350,25 @@ impl State {
         bytes
     }
 
+    /// A file as the journal will leave it on a disk without faults.
+    fn settled(&self, content: usize) -> Content {
+        let mut file = self.contents[content].clone();
+        for operation in &self.journal {
+            match operation {
+                Operation::Write { content: of, offset, bytes } if *of == content => {
+                    file.write_pending(*offset, bytes.clone())
+                }
+                Operation::WriteDurable { content: of, offset, bytes } if *of == content => {
+                    file.write_durable(*offset, bytes)
+                }
+                Operation::Extend { content: of, length } if *of == content => file.extend_pending(*length),
+                Operation::Sync { content: of } if *of == content => file.sync(),
+                _ => {}
+            }
+        }
+        file
+    }
+
     fn name(&mut self, step: Step) {
         step.apply(&mut self.names);
         self.journal.push(Operation::Name(step));
