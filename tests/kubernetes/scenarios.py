@@ -441,7 +441,8 @@ def witness(release: Release) -> None:
         release.helm({"image.tag": "redis-8.0", "replicas": 2, "witness.enabled": True}, "--wait")
         release.start_writer([release.password()])
         release.settle(2, witness=True)
-        assert len(release.writer.addresses()) == 2
+        with_data = {release.kubelet.pod(release.namespace, pod).address for pod in ("redis-0", "redis-1")}
+        wait_for("a Service of the pods with data", lambda: set(release.writer.addresses()) == with_data, seconds=30)
     with release.step("restart both StatefulSets at once"):
         release.helm({"config.maxclients": 5000}, "--wait")
         release.settle(2, witness=True)
