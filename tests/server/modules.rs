@@ -194,6 +194,7 @@ fn slices_have_the_values_of_known_types_and_read_them_unnoticed() {
     let _serial = serial(seconds(240));
     let options = Options { size: 2, ..options(&[&CALM[..], &["digest-interval=1"]].concat()) };
     let mut cluster = Cluster::start_with(&options);
+    require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut connection = cluster.connect(leader);
     assert!(connection

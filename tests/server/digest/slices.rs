@@ -1,7 +1,8 @@
 //! The periodic comparison reads the datasets in slices, unnoticed, and names the key that differs.
 
 use super::stray_module;
-use cluster::{parse_info, seconds, serial, wait_for, Cluster, Connection, Options, Value, CALM, PATIENCE};
+use cluster::{fetched_server, parse_info, require, seconds, serial, wait_for, CALM, PATIENCE};
+use cluster::{Cluster, Connection, Options, Value};
 
 /// Short and long values of each type. Long ones have several parts.
 const FILL: &str = "for _, kind in ipairs({{'short', 5}, {'long', 700}}) do local name = kind[1] for i = 1, kind[2] do \
@@ -12,10 +13,10 @@ const FILL: &str = "for _, kind in ipairs({{'short', 5}, {'long', 700}}) do loca
     redis.call('SET', 'number', 12345) redis.call('SET', 'late', 'value', 'EX', 9999) \
     redis.call('ZADD', 'short:sorted', '-0', 'zero', 'inf', 'most') return 1";
 
-fn start(directory: &tempfile::TempDir, size: usize) -> Cluster {
+fn options(directory: &tempfile::TempDir, size: usize) -> Options {
     let server_arguments = Some(format!("--loadmodule {}", stray_module(directory).display()));
     let module_arguments = CALM.iter().chain(&["digest-interval=1"]).map(|it| it.to_string()).collect();
-    Cluster::start_with(&Options { size, server_arguments, module_arguments, ..Options::default() })
+    Options { size, server_arguments, module_arguments, ..Options::default() }
 }
 
 /// Returns whether the server has the command.
@@ -52,7 +53,8 @@ pub fn counters(cluster: &Cluster, node: usize) -> [String; 4] {
 fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnoticed() {
     let _serial = serial(seconds(240));
     let directory = tempfile::tempdir().expect("a directory");
-    let mut cluster = start(&directory, 2);
+    let mut cluster = Cluster::start_with(&options(&directory, 2));
+    require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let encodings =
         "CONFIG SET hash-max-listpack-entries 0 zset-max-listpack-entries 0 set-max-intset-entries 0 \
@@ -135,7 +137,8 @@ fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnotice
 fn writes_and_changes_of_leader_raise_no_alarm_and_a_wrong_node_is_repaired() {
     let _serial = serial(seconds(240));
     let directory = tempfile::tempdir().expect("a directory");
-    let mut cluster = start(&directory, 3);
+    let mut cluster = Cluster::start_with(&options(&directory, 3));
+    require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
     let mut client = cluster.client();
     assert_eq!(client.repeat(&["EVAL", FILL, "0"]).integer(), 1);
     let churn = "local n = tonumber(ARGV[1]) for i = 1, 20 do local key = n .. ':' .. i \
@@ -171,4 +174,21 @@ fn writes_and_changes_of_leader_raise_no_alarm_and_a_wrong_node_is_repaired() {
     wait_for("the key to return", PATIENCE, || {
         cluster.local(leader, "GET kept") == Value::Bulk("value".into())
     });
+}
+
+#[test]
+fn an_unchecked_server_is_compared_by_forks_and_a_wrong_node_is_repaired() {
+    let _serial = serial(seconds(120));
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = Some(fetched_server("valkey-unchecked"));
+    let mut cluster = Cluster::start_with(&Options { server, ..options(&directory, 3) });
+    assert!(cluster.client().repeat(&["SET", "key", "value"]).is_ok());
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    wait_for("a comparison", PATIENCE, || cluster.number(leader, "raft_digest_equal_nodes") == 3);
+    assert_eq!(cluster.number(leader, "raft_digest_rounds"), 0);
+    assert_ne!(counters(&cluster, leader)[3], "0", "the leader has forked");
+
+    assert_eq!(cluster.local(follower, "stray.set stray value").text(), "1");
+    wait_for("the key to go", PATIENCE, || cluster.local(follower, "EXISTS stray").text() == "0");
+    wait_for("the data", PATIENCE, || cluster.local(follower, "GET key").text() == "value");
 }

@@ -7,7 +7,7 @@ use crate::restore::{next_second, restore};
 use crate::sharing::{log_in, users};
 use crate::sites::{start_with_witness, WITNESS};
 use cluster::load::Load;
-use cluster::{seconds, serial, wait_for, Cluster, Deployment, Options, Setup, CALM, PATIENCE};
+use cluster::{require, seconds, serial, wait_for, Cluster, Deployment, Options, Setup, CALM, PATIENCE};
 
 fn former(size: usize, arguments: &[&str]) -> Options {
     let module_arguments =
@@ -169,6 +169,7 @@ fn slots_users_and_messages_move_between_groups_of_both_versions() {
 fn the_periodic_comparison_forks_until_the_last_node_is_upgraded() {
     let _serial = serial(seconds(120));
     let mut cluster = Cluster::start_with(&of_0_3(3, &["digest-interval=1"]));
+    require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
     order(&cluster, 0, "SET key value");
     (1..3).for_each(|node| upgrade(&mut cluster, node, false));
     cluster.wait_converged();
