@@ -30,6 +30,9 @@ fn logs_of_released_versions_are_read_to_the_last_byte() {
             }
         }
         let (directory, snapshot) = (home.path().display().to_string(), snapshot.expect("a snapshot"));
+        for (commit, entry) in [("7d78648", 18), ("57a3e76", 11)] {
+            assert!(!recording.ends_with(commit) || snapshot == entry, "{version}: entry {snapshot}");
+        }
         let verified = run(0, &["verify", "--deep", &directory]);
         assert!(
             verified.contains(&format!("snapshot: of entry {snapshot} of term")),

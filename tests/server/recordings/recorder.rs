@@ -62,10 +62,7 @@ fn assert_anonymous(path: &Path) {
     }
     let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
-    let temporary = std::env::temp_dir();
-    // A name of two or three letters tells nothing, and checksums have it by chance.
-    let host = Some(host.trim()).filter(|name| name.len() > 3);
-    for name in [env!("CARGO_MANIFEST_DIR"), temporary.to_str().unwrap()].into_iter().chain(host) {
+    for name in [env!("CARGO_MANIFEST_DIR"), std::env::temp_dir().to_str().unwrap(), host.trim()] {
         assert!(!text.contains(name), "{} names this machine: {name}", path.display());
     }
 }
