@@ -20,6 +20,9 @@ pub enum Step {
 const NO_BOOTSTRAP: &str =
     "no seed is a member of a cluster, and raft.bootstrap is 0. For a new cluster, run RAFT.CLUSTER \
      INIT on one seed. If the cluster exists, check dir, raft.log-filename and the mounts";
+/// Takes the place of [`NO_BOOTSTRAP`] while a seed gives no answer.
+const NOT_ALL_ANSWER: &str =
+    "not all seeds answer: if one of those is a member, RAFT.CLUSTER INIT would create a second cluster";
 
 impl Step {
     /// Whether every seed has said that it is in no cluster, and none will found one by itself.
@@ -55,6 +58,7 @@ pub fn next_step(own: &Standing, bootstrap: usize, answers: &Answers) -> Step {
         _ if !members.is_empty() => Ok(Step::Join(members)),
         SeedStage::Former(reason) => Err(format!("this node {reason}")),
         _ if !obstacles.is_empty() => Err(obstacles.join("; ")),
+        _ if bootstrap == 0 && answers.values().any(Result::is_err) => Err(NOT_ALL_ANSWER.into()),
         _ if bootstrap == 0 => Err(NO_BOOTSTRAP.into()),
         _ => elect(own, bootstrap, &fresh),
     };
@@ -185,6 +189,15 @@ mod tests {
         assert!(step(2, [&a, &b]).contains("different clusters"));
         let former = at(SeedStage::Former("had a log".into()));
         assert!(step(2, [&supporter, &former]).contains("2 had a log"));
+    }
+
+    #[test]
+    fn init_is_not_advised_while_a_seed_gives_no_answer() {
+        let answers = [("0".to_string(), Ok(fresh(0))), ("1".to_string(), Err("1 is down".to_string()))];
+        assert_eq!(
+            next_step(&fresh(0), 0, &answers.into()),
+            Step::Wait(format!("{NOT_ALL_ANSWER}; 1 is down"))
+        );
     }
 
     fn step_among(own: &Standing, others: [Standing; 2]) -> Step {
