@@ -2,7 +2,7 @@
 
 use crate::model::address::HostPort;
 use crate::model::settings::Settings;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
 const LOOPBACK: &str = "127.0.0.1";
 
@@ -156,6 +156,13 @@ pub fn check_known(address: &str) -> Result<(), String> {
     })
 }
 
+/// Whether `address` names `port` of this machine. Another host may pass that port on to any other. This may block for a
+/// long time.
+pub fn is_here(address: &str, port: u16) -> bool {
+    let is_own = |host| resolve(host, 0).is_ok_and(|found| UdpSocket::bind(found).is_ok());
+    HostPort::parse(address).is_ok_and(|address| address.port == port && is_own(address.host))
+}
+
 /// Where a further `port` listens: on the addresses that the server listens on, or nowhere if it is 0. `address` is the
 /// node's own.
 pub fn for_port(binds: &Binds, port: u64, address: &str) -> Result<Vec<SocketAddr>, String> {
@@ -209,6 +216,13 @@ mod tests {
         for (line, host) in [("* ::*", "127.0.0.1"), ("::*", "::1"), ("127.0.0.1 10.0.0.5", "10.0.0.5")] {
             assert_eq!(binds(line).announced(&[]), host, "bind {line}");
         }
+    }
+
+    #[test]
+    fn the_same_port_of_another_host_is_not_here() {
+        // The last host is reserved for documentation. Nothing is sent to it.
+        let addresses = ["127.0.0.1:6379", "localhost:6379", "127.0.0.1:6380", "203.0.113.1:6379"];
+        assert_eq!(addresses.map(|address| is_here(address, 6379)), [true, true, false, false]);
     }
 
     #[test]

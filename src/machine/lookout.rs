@@ -1,4 +1,4 @@
-//! Looks at what only a new connection or a restart needs: free descriptors, the password's file, and the node's name.
+//! Looks at what only a new connection or a restart needs: free descriptors, the password's file, and the node's address.
 
 use super::addresses;
 use crate::model::bridge::findings::Hazard;
@@ -17,13 +17,15 @@ const LOOKUP_PERIOD: Duration = Duration::from_secs(30);
 pub struct Lookout {
     /// Where clients and the other nodes are sent.
     address: String,
+    /// The server's port without TLS, if it has one.
+    plain_port: Option<u16>,
     looked_up: Option<Instant>,
     was_unknown: bool,
 }
 
 impl Lookout {
-    pub fn new(address: String) -> Lookout {
-        Lookout { address, looked_up: None, was_unknown: false }
+    pub fn new(address: String, plain_port: Option<u16>) -> Lookout {
+        Lookout { address, plain_port, looked_up: None, was_unknown: false }
     }
 
     /// Blocks on the disk and on the resolver.
@@ -34,6 +36,9 @@ impl Lookout {
         if is_exhausted {
             return; // the other looks would fail for that reason alone
         }
+        let is_forwarded_to_in_tls = settings.tls_enabled && settings.follower_proxy && !settings.witness;
+        let is_plain = || self.plain_port.is_some_and(|port| addresses::is_here(&self.address, port));
+        findings.set_obstacle(Obstacle::PlainPort, is_forwarded_to_in_tls && is_plain());
         findings.set_hazard(Hazard::PasswordFile, settings.credentials().err());
         if self.looked_up.is_some_and(|at| at.elapsed() < LOOKUP_PERIOD) {
             return;

@@ -162,8 +162,8 @@ fn own_addresses(
     let parsed = HostPort::parse(&address).map_err(|error| format!("addr '{address}': {error}"))?;
     if let (Some(in_tls), true) = (in_tls, plain == Some(parsed.port)) {
         log::warn!(
-            "raft.addr names port {}, where this server does not talk TLS: a node that joins is sent there, and refused; name the \
-             tls-port, {in_tls}",
+            "raft.addr names port {}, where this server does not talk TLS: a node that joins is sent there, and refused, as are \
+             forwarded commands; name the tls-port, {in_tls}",
             parsed.port
         );
     }
@@ -313,13 +313,14 @@ fn start(
     } else {
         start_helpers(ctx, state, &setup, replica_listeners)?;
     }
-    let (address, told) = (setup.addresses.clients.clone(), bridge.clone());
+    let plain_port = (!setup.server_in_tls).then_some(setup.server.port());
+    let (mut lookout, told) = (Lookout::new(setup.addresses.clients.clone(), plain_port), bridge.clone());
     let runtime = Runtime::new(setup, links, bridge, found, gateway);
     let thread = threads::spawn("raft", move || run(runtime))
         .map_err(|threads::CannotStart(error)| format!("cannot start the raft thread: {error}"))?;
     *state.raft_thread.borrow_mut() = Some(thread);
     config_file::explain_unknown_settings();
-    let (mut renewal, mut lookout) = (tls::Renewal::default(), Lookout::new(address));
+    let mut renewal = tls::Renewal::default();
     let watch = move || loop {
         renewal.look(&told);
         let settings = module_settings::current();

@@ -126,6 +126,48 @@ fn a_cluster_changes_over_to_tls_while_it_works() {
     assert_links_need_tls(&nodes[2].0);
 }
 
+#[test]
+fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
+    let _serial = serial(LIMIT);
+    let authority = Authority::new();
+    let arguments = format!("follower-proxy=yes leader-wait-ms=30000 {}", CALM.join(" "));
+    let mut nodes = [0, 1, 2].map(|number| node(&authority, &format!("node{number}"), ""));
+    let restart = |server: &mut Server, more: String| {
+        let line = format!("log-filename=raftlog {arguments} {more}");
+        server.kill();
+        server.set_module_arguments(line.split_whitespace().map(str::to_owned).collect());
+        server.restart();
+    };
+    for (server, _) in &mut nodes {
+        restart(server, format!("addr=127.0.0.1:{}", server.port()));
+    }
+    found(&nodes[0].0);
+    join(&nodes, nodes[0].0.port());
+    assert!(nodes[1].0.connect().run("SET key value").is_ok());
+    for (server, _) in &nodes {
+        assert_eq!(server.field("raft_obstacle"), "");
+        assert!(server.connect().run("CONFIG SET raft.tls-enabled yes").is_ok());
+    }
+    for (server, _) in &nodes {
+        let warning = format!("{} announces a port without TLS", server.port());
+        wait_for(&warning, PATIENCE, || nodes[1].0.connect().run("RAFT.STATUS").text().contains(&warning));
+        assert_eq!(server.field("raft_obstacle"), "plain-port");
+    }
+
+    // The way out that the manual names: one follower announces its other port, and is handed the leadership.
+    let (mended, port) = &mut nodes[2];
+    restart(mended, format!("addr=127.0.0.1:{port} tls-enabled=yes"));
+    let (leader, row) = (&nodes[0].0, format!("port={},", nodes[2].1));
+    wait_for("its new address", PATIENCE, || leader.connect().run("INFO raft").text().contains(&row));
+    wait_for("health", PATIENCE, || leader.connect().run("RAFT.HEALTH CLUSTER").text() == "healthy");
+    assert!(leader.connect().run("RAFT.TRANSFER_LEADER").is_ok());
+    nodes[2].0.wait_leading();
+    for (server, _) in &nodes {
+        assert_eq!(server.connect().run("GET key").text(), "value");
+    }
+    assert_eq!(nodes[2].0.field("raft_obstacle"), "");
+}
+
 /// The certificate with which whoever listens on this port answers.
 fn shown_certificate(authority: &Authority, port: u16) -> Vec<u8> {
     let tls = authority.client("visitor");

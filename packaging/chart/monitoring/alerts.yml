@@ -164,7 +164,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The node is out of clients, descriptors or memory, and is given no leadership. See RAFT.STATUS.
+          summary: The node would refuse clients, as at maxclients, and is given no leadership. RAFT.STATUS says why.
       - alert: RaftDuplicateId
         expr: redis_cluster_raft_duplicate_id == 1
         for: 1m

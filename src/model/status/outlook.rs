@@ -7,6 +7,8 @@
 pub enum Obstacle {
     Shutdown,
     Certificate,
+    /// Nodes that require TLS cannot forward commands to the address that it announces.
+    PlainPort,
     Clients,
     Descriptors,
     Memory,
@@ -17,9 +19,14 @@ pub enum Obstacle {
 }
 
 /// Each obstacle with its word for programs and peers, and with what follows the node's name in a sentence.
-const OBSTACLES: [(Obstacle, &str, &str); 8] = [
+const OBSTACLES: [(Obstacle, &str, &str); 9] = [
     (Obstacle::Shutdown, "shutdown", "is shutting down"),
     (Obstacle::Certificate, "certificate", "has a certificate that is not valid now"),
+    (
+        Obstacle::PlainPort,
+        "plain-port",
+        "announces a port without TLS, where no node can forward to it: restart it with its tls-port in raft.addr",
+    ),
     (Obstacle::Clients, "maxclients", "has reached maxclients"),
     (Obstacle::Descriptors, "descriptors", "has run out of file descriptors"),
     (Obstacle::Memory, "maxmemory", "has reached maxmemory"),
