@@ -55,7 +55,7 @@ timed_checks() {
     check "server tests on Redis 8.8" env REDIS_SERVER="$main" cargo test --workspace --test server -- "${skips[@]}"
     # Debian 12 has Redis 7.0, on which the module executes each command itself.
     check "server tests on the installed server" env REDIS_SERVER="$(server_of installed)" cargo test --workspace --test server -- \
-        "${on_each_server[@]}" effects::a_leader forwarding:: pipelines::on_the_chosen replicas::stock tutorial:: "${skips[@]}"
+        "${on_each_server[@]}" effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock tutorial:: "${skips[@]}"
     check "server tests on Valkey 9.1" env REDIS_SERVER="$(server_of valkey-9.1)" cargo test --workspace --test server -- \
         "${on_each_server[@]}" io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write "${skips[@]}"
 }

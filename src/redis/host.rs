@@ -42,7 +42,7 @@ impl roles::Host for Host<'_> {
 
     fn resume_clients(&mut self) {
         if !self.state.serving.gate.is_open() {
-            self.state.serving.pause.refuse_all(&self.state.serving.bridge);
+            self.state.serving.pause.refuse_all(self.state.serving);
         }
         if let Err(error) = self.ctx.call(&["CLIENT", "UNPAUSE"]) {
             log::error!("cannot resume clients: {error}");
@@ -147,7 +147,7 @@ impl roles::Host for Host<'_> {
         // The queued commands of a transaction could now only fail inside the reply to `EXEC`.
         send_away::close_clients(ctx, &['x'], 0);
         state.serving.transactions.end_leading(ctx, &state.serving.clients);
-        state.serving.pause.refuse_all(&state.serving.bridge);
+        state.serving.pause.refuse_all(state.serving);
         wind_down::end(state.serving);
         state.serving.blocking.redirect_all();
         blocking::refuse_native(&state.serving.clients, &state.serving.bridge);

@@ -6,7 +6,7 @@ use cluster::load::Load;
 use cluster::{
     encode, millis, parse_info, require, seconds, serial, server_name, slow_script, wait_for, PATIENCE,
 };
-use cluster::{Cluster, Connection, Options};
+use cluster::{Cluster, Connection, Fault, Options};
 
 /// Ways to write, each with the reply to its last command, which is the one that a pause of writes postpones.
 const WRITES: [(&[&[&str]], &str); 5] = [
@@ -157,6 +157,28 @@ fn with_forwarding_a_hand_over_ends_the_pause_and_each_postponed_command_is_answ
         assert_eq!(client.receive().expect("a reply").text(), expected, "{form:?}");
     }
     assert_eq!(administrator.run("MGET a b c d e").text(), "1 1 1 1 1");
+}
+
+#[test]
+fn a_forwarded_script_that_a_deposed_leader_has_postponed_goes_to_the_next_one() {
+    let _serial = serial(seconds(120));
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
+    let module_arguments =
+        ["follower-proxy=yes", "leader-wait-ms=60000", "election-timeout=2000"].map(String::from).into();
+    let mut cluster =
+        Cluster::start_with(&Options { size: 2, proxied: true, module_arguments, ..Options::default() });
+    let (leader, follower) = (cluster.serving_leader(), cluster.follower());
+    let [mut administrator, mut client] = [leader, follower].map(|node| cluster.connect(node));
+    assert_eq!(client.call(WRITES[2].0[0]).expect("a reply").integer(), 1);
+    assert!(administrator.run("CLIENT PAUSE 600000 WRITE").is_ok());
+    client.send(WRITES[2].0[0]).expect("sent");
+    wait_for_blocked(&mut administrator, 1);
+    assert_eq!(administrator.run("GET c").text(), "1", "the batch of the script is released");
+    // The follower hears of no other leader, and so keeps its connection.
+    cluster.isolate(&cluster.ids(), leader, Fault::Stall);
+    wait_for("the step-down", PATIENCE, || cluster.field(leader, "raft_role") != "leader");
+    cluster.proxy().heal_all();
+    assert_eq!(client.receive().expect("a reply").text(), "2");
 }
 
 #[test]

@@ -4,9 +4,8 @@
 //! because a pause of writes may let them run: `server/pause.rs` keeps track of them. The pause ends with the leadership, and with
 //! any hand-over that has sealed the gate. A node that forwards ends it just before the seal, so that those commands are answered.
 
-use crate::model::bridge::Bridge;
 use crate::redis::clients::gate::Gate;
-use crate::redis::clients::redirect;
+use crate::redis::clients::{redirect, Serving};
 use crate::redis::sys::api::{self, timers, Ctx};
 use crate::redis::sys::internals::{paused_expiry, symbols};
 use crate::redis::sys::output;
@@ -52,12 +51,14 @@ impl Pause {
     }
 
     /// Ends the postponed commands unexecuted. To be called before a pause ends behind a gate that is not open.
-    pub fn refuse_all(&self, bridge: &Bridge) {
+    pub fn refuse_all(&self, state: &Serving) {
         let commands = self.postponed.borrow_mut().take();
         for (client, ending) in commands {
+            let error = |slot| {
+                redirect::for_node(state, client).unwrap_or_else(|| redirect::not_leader(&state.bridge, slot))
+            };
             match ending {
-                Ending::Redirect(slot)
-                    if symbols::unblock_with_error(client, || redirect::not_leader(bridge, slot)) => {}
+                Ending::Redirect(slot) if symbols::unblock_with_error(client, || error(slot)) => {}
                 _ => output::cut_off(client),
             }
         }

@@ -38,17 +38,22 @@ pub fn not_leader(bridge: &Bridge, slot: u16) -> String {
     routing::redirection(&status).map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address))
 }
 
+/// The error that makes a forwarding node send an unexecuted command again. It would pass any other one on to its client.
+pub fn for_node(state: &Serving, client: u64) -> Option<String> {
+    let nodes = &state.forwarding.nodes;
+    nodes.has(client).then(|| nodes.redirect(client, &[], state.bridge.status().leader_addr.as_deref()))
+}
+
 /// Answers an `EXEC` whose transaction the filter has discarded because it may not run now.
 pub fn deny_transaction(ctx: &Ctx, state: &'static Serving) -> Done {
     if let Some(result) = slots::answer_exec(ctx, state) {
         return result;
     }
     let status = state.bridge.status();
-    match routing::redirection(&status) {
-        Some(address) => ctx.reply_error(&moved(0, address)),
-        None if state.gate.admits() == Admits::Reads => ctx.reply_error(NO_MAJORITY_WRITES),
-        None => ctx.reply_error(NO_LEADER),
+    if state.gate.admits() == Admits::Reads && routing::redirection(&status).is_none() {
+        return ctx.reply_error(NO_MAJORITY_WRITES);
     }
+    ctx.reply_error(&for_node(state, ctx.client_id()).unwrap_or_else(|| not_leader(&state.bridge, 0)))
 }
 
 /// Slot of the command's first key; 0 for a command without keys.

@@ -285,8 +285,12 @@ impl Nodes {
         }
         let client = client()?;
         let connection = connections.get_mut(&client)?;
-        self.count(host, client, connection, name, class);
         let is_among = |names: &[&[u8]]| names.iter().any(|word| name.eq_ignore_ascii_case(word));
+        // Redis 7.0 filters it again after a pause of clients. It was counted when it came.
+        if is_among(&[b"raft.denied"]) && second().is_some_and(|word| word.eq_ignore_ascii_case(b"exec")) {
+            return None;
+        }
+        self.count(host, client, connection, name, class);
         if !class.is_data()
             && class != Class::Unknown
             && !is_for_scripts(name, &second, class)

@@ -124,7 +124,10 @@ impl Server {
         let verdict = dispatch::exec(known, false, &self.clients.get(id), self.gate.admits(), is);
         let keys = self.clients.end_transaction(id);
         let Exec::Runs { shows, may_be_postponed } = verdict else {
-            let stop = stop.filter(|_| verdict == Exec::IsDenied && self.gate.is_open());
+            if verdict == Exec::IsDenied && !self.gate.is_open() {
+                return Err(self.unexecuted(id, Reply::Aborted));
+            }
+            let stop = stop.filter(|_| verdict == Exec::IsDenied);
             return Err(stop.map_or(Reply::Aborted, |stop| self.refuse(id, stop)));
         };
         if may_be_postponed {

@@ -108,7 +108,7 @@ impl Server {
             coverage::mark("paused command ended with the leadership");
             match (ending, connection.paused.take()) {
                 (Ending::Redirect(_), Some(command)) => {
-                    connection.output.push(command.request.number, Reply::NoLeader)
+                    self.reply(id, command.request.number, self.unexecuted(id, Reply::NoLeader))
                 }
                 _ => self.cut_off(id, turn),
             }

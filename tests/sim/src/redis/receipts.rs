@@ -84,6 +84,15 @@ impl Server {
         self.reply(id, 0, Reply::Aside(error));
     }
 
+    /// The answer to a command that was not executed: `usual`, unless a forwarding node has sent it.
+    pub(super) fn unexecuted(&self, id: u64, usual: Reply) -> Reply {
+        let nodes = &self.proxy.forwarding.nodes;
+        match nodes.has(id) {
+            true => Reply::Aside(nodes.redirect(id, &[], None)),
+            false => usual,
+        }
+    }
+
     /// Returns whether a connection has waited for this answer.
     pub(super) fn answer_watcher(&mut self, ticket: Ticket, answer: &Answer) -> bool {
         let mut connections = self.connections.iter_mut();
