@@ -297,7 +297,10 @@ impl Node {
         }
         let view = self.leadership_view(world, now_us);
         if self.settings.witness {
-            return self.leadership.placement.successor_of_witness(&view);
+            return self
+                .leadership
+                .placement
+                .successor_of_witness(&view, self.membership.lacks_move(&self.copies));
         }
         let rivals = self.leadership.placement.rivals(&view);
         let rivals: Vec<_> = rivals.map(|peer| (peer, self.told_by(world, peer.id))).collect();

@@ -26,6 +26,8 @@ const RELIEF_US: u64 = 500_000;
 const LOOK_US: u64 = 100_000;
 /// How often a witness tries a successor that has failed before.
 const RETRY_US: u64 = 1_000_000;
+/// How long a witness keeps the leadership at most in order to log a move, which other changes may hold up.
+const MOVE_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Placement {
@@ -33,6 +35,7 @@ pub(super) struct Placement {
     /// Since when each voter that should take over has been fit.
     fit_since_us: BTreeMap<NodeId, u64>,
     backoff: Backoff,
+    awaits_move_until_us: Option<u64>,
     /// This node has had an obstacle without a break since before it was elected.
     was_elected_hindered: bool,
 }
@@ -45,7 +48,7 @@ impl Placement {
 
     /// This node does not lead, or takes no writes, so the voters' time of being fit begins anew.
     pub fn pause(&mut self) {
-        self.look_us = 0;
+        (self.look_us, self.awaits_move_until_us) = (0, None);
         self.fit_since_us.clear();
     }
 
@@ -55,7 +58,13 @@ impl Placement {
     }
 
     /// The voter that should take over from this witness now.
-    pub fn successor_of_witness(&mut self, view: &View) -> Option<NodeId> {
+    ///
+    /// It first logs a move that the log lacks. Until then the other voters ignore the node that has moved, so perhaps only
+    /// the witness can win an election. And while it wins again and again, they do not admit that node by themselves.
+    pub fn successor_of_witness(&mut self, view: &View, lacks_move: bool) -> Option<NodeId> {
+        if lacks_move && view.now_us < *self.awaits_move_until_us.get_or_insert(view.now_us + MOVE_US) {
+            return None;
+        }
         // A voter that can serve and keeps up will hold the whole log in a moment.
         let is_choosy = view.candidates().any(|peer| !peer.has_failed && peer.can_serve() && peer.is_current);
         let holders = view

@@ -58,9 +58,7 @@ impl ClusterMembership {
                 Err(_) => {}
             }
         }
-        let admitted = self.address_book.moved(self.history.latest()).map(|(id, _)| id);
-        let one =
-            admitted.into_iter().chain(copies.claims().movers()).find_map(|id| self.move_of(copies, id))?;
+        let one = self.move_of_peer(copies)?;
         let Move { id, addresses } = one.clone();
         match self.moves_with(copies, one) {
             Ok(moves) => Some(Change::Move(moves)),
@@ -71,6 +69,16 @@ impl ClusterMembership {
                 None
             }
         }
+    }
+
+    /// Whether a peer is known to have moved, and the log does not say so yet.
+    pub fn lacks_move(&self, copies: &Copies) -> bool {
+        self.move_of_peer(copies).is_some()
+    }
+
+    fn move_of_peer(&self, copies: &Copies) -> Option<Move> {
+        let admitted = self.address_book.moved(self.history.latest()).map(|(id, _)| id);
+        admitted.into_iter().chain(copies.claims().movers()).find_map(|id| self.move_of(copies, id))
     }
 
     /// The move of member `id`, if its announced addresses differ from those in the log.

@@ -230,6 +230,27 @@ fn without_a_leader_a_mover_is_admitted_after_twice_the_wait() {
 }
 
 #[test]
+fn a_witness_logs_a_move_before_it_hands_over() {
+    let mut witness = Driven::witness();
+    witness.end(3);
+    witness.during(8, |witness| witness.present(NEW, &presence(NEW, (1, 1))));
+    witness.assert_nobody_moved();
+    for reply in [Body::PreVoteReply { granted: true }, Body::VoteReply { granted: true }] {
+        witness.receive(2, 3, reply, &[]);
+        witness.persist();
+    }
+    assert_eq!(witness.node.raft.role(), Role::Leader);
+    let successor = |witness: &mut Driven, matched| {
+        witness.acknowledge_only(2, matched);
+        witness.persist();
+        witness.node.leadership.handover.target()
+    };
+    assert_eq!(successor(&mut witness, 2), None);
+    assert_eq!((witness.world.last_index(), witness.world.address_of(3)), (3, Some("host:16003")));
+    assert_eq!(successor(&mut witness, 3), Some(2));
+}
+
+#[test]
 fn a_follower_leaves_a_move_to_its_leader() {
     let mut follower = Driven::start(&[1, 2, 3]);
     follower.end(3);

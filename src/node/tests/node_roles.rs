@@ -19,7 +19,7 @@ const NO_VOTE: NodeRole = NodeRole { is_witness: false, declines_vote: true, pri
 
 impl Driven {
     /// A witness that follows node 2 in term 2, and has no entry but the first.
-    fn witness() -> Driven {
+    pub(super) fn witness() -> Driven {
         let all = members(&[1, 2, 3]);
         let world = PaperWorld::new(vec![membership_entry(1, 1, &all)]);
         let settings = Settings { witness: true, log_max_file_bytes: 1000, ..settings() };

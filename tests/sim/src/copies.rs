@@ -310,7 +310,9 @@ impl Simulation {
         let Some(incarnation) = self.copy_at(to, address) else { return };
         let mut copies = self.copies.running.iter();
         if let Some(copy) = copies.find(|copy| copy.place == Place::Elsewhere && copy.is_at(to, address)) {
-            if self.has_taken_over(copy) {
+            // A leader may commit the move and log the next change of members in one turn.
+            if self.has_taken_over(copy) || self.judge.has_moved(to, &copy.machine.addresses, copy.started_at)
+            {
                 return; // it is about to be restarted as the node
             }
             assert!(

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use redisraft::consensus::{Index, Role, Term};
 use redisraft::groups::call::{self, Words};
 use redisraft::log::{Entry, Kind, LogError, RecordInfo};
+use redisraft::model::address::Addresses;
 use redisraft::model::members::Members;
 use redisraft::model::shared_config::Change;
 use redisraft::model::timestamp::Timestamp;
@@ -214,6 +215,12 @@ impl Judge {
             self.members.insert(entry.index, members);
         }
         self.digests.push(self.reference.digest());
+    }
+
+    /// Whether the last decided membership comes after entry `index`, and has the node at these addresses.
+    pub fn has_moved(&self, id: u64, addresses: &Addresses, index: Index) -> bool {
+        let last = self.members.range(index + 1..).next_back();
+        last.and_then(|(_, members)| members.0.get(&id)).is_some_and(|member| member.is_at(addresses))
     }
 
     /// Whether a decided membership has taken this node out.

@@ -4,6 +4,8 @@
 //! founders, so only joiners decline theirs.
 
 use crate::coverage;
+use crate::disk::Crash;
+use crate::machine::Machine;
 use crate::network::Host;
 use crate::plan::Plan;
 use crate::random::Random;
@@ -60,6 +62,20 @@ impl Simulation {
                 "witness converted to a node"
             });
         }
+    }
+
+    /// V5: the node that had the last dataset has stopped, as it was made a witness. The operator takes that back.
+    pub fn give_dataset_back(&mut self, host: Host) {
+        let node = self.machines[host].process.as_ref().and_then(|process| process.node.as_ref());
+        let members = node.expect("it has stopped in its turn").members();
+        let may_serve = |machine: &Machine| {
+            let member = members.0.get(&machine.last_id);
+            !machine.settings.witness && member.is_some_and(|member| member.voting || machine.settings.voter)
+        };
+        assert!(!self.machines.iter().any(may_serve), "V5: witness {host} stops, and a node has a dataset");
+        let machine = &mut self.machines[host];
+        machine.settings = Arc::new(Settings { witness: false, ..(*machine.settings).clone() });
+        self.crash_as(host, Crash::Process);
     }
 
     /// `CONFIG SET` of `raft.priority` and `raft.voter` on one node.

@@ -752,6 +752,9 @@ impl Simulation {
     /// A node cannot go on. That is right after a fault of its disk, and a defect otherwise.
     fn fatal(&mut self, host: Host, fatal: Fatal) {
         log::info!("stops: {fatal}");
+        if matches!(fatal, Fatal::OnlyWitnesses) {
+            return self.give_dataset_back(host);
+        }
         let machine = &self.machines[host];
         let expected = match &fatal {
             fatal if disk_error(fatal).is_some_and(was_injected) => true,
