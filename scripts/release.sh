@@ -3,6 +3,7 @@
 #   scripts/release.sh             runs each step that is due: it has not passed, or a later commit can affect it
 #   scripts/release.sh STEP ..     runs these steps; a pattern such as 'matrix-*' names several
 #   scripts/release.sh --status    runs nothing, and fails if a step is due
+# FIRST_SEED=N repeats the first seed of a search that has failed, to show the mend.
 # No step takes more than an hour on two cores. The output of each is in target/release-logs/.
 set -euo pipefail
 FOR_TESTS=1
@@ -69,7 +70,7 @@ with_artefacts() {
 # The last line that a step prints becomes the counts of its row.
 run_step() {
     local first
-    first="$(fresh_number)"
+    first="${FIRST_SEED:-$(fresh_number)}"
     case "$1" in
     suite) SKIP_SLOW="" .ci/run ;;
     long) on redis-8.8 counted long_checks ;;
