@@ -32,7 +32,7 @@ fn is_excused_with(
     }));
     let served: Vec<Instant> = (0..300).map(|step| at(100 * step)).collect();
     let (since, noticed) = (at(20_000 - wait_ms), at(20_000));
-    let incident = Incident { node: Some(0), client: 1, request: String::new(), mishap, since, noticed };
+    let incident = Incident { node: Some(0), client: 1, request: "EXEC".into(), mishap, since, noticed };
     Knowledge { chronicle: &chronicle, served: &served, gone: &[], has_maxmemory: false, is_soon_busy: false }
         .excuse(&incident, reasons)
         .is_some()
@@ -94,6 +94,16 @@ fn only_a_snapshot_of_a_new_leader_excuses_a_needless_nil() {
     assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Compacts(2), 18_000, 18_020)]));
     assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Compacts(1), 14_000, 14_020)]));
     assert!(!is_excused(Mishap::Nil, 5_000, &[(Leads(1), 0, 30_000), compacts]));
+}
+
+#[test]
+fn only_the_hand_over_of_a_former_release_excuses_a_redirected_exec() {
+    let is_allowed = |spans: &[_]| is_excused(Mishap::Error("MOVED 0 127.0.0.1:1".into()), 100, spans);
+    let (former, handed) = ((RunsFormerRelease(1), 0, 30_000), (HandedOver(1), 19_950, 20_000));
+    assert!(is_allowed(&[former, handed]));
+    assert!(!is_allowed(&[former, (HandedOver(2), 19_950, 20_000)]));
+    assert!(!is_allowed(&[former, (HandedOver(1), 15_000, 15_050)]));
+    assert!(!is_allowed(&[(RunsFormerRelease(1), 20_500, 30_000), handed]));
 }
 
 #[test]

@@ -11,6 +11,7 @@
 //! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts |
 //! | a closed connection | clients were paused, and its node says that the log lacks the reply |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
+//! | `-MOVED` for `EXEC` | a leader of the former release has handed over |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
 
@@ -96,6 +97,16 @@ impl Knowledge<'_> {
             let Circumstance::RunsFormerRelease(node) = span.what else { return false };
             let back = self.spans(Circumstance::HeardOfLeader(node)).find(|heard| heard.until >= span.until);
             span.from <= until && back.is_none_or(|back| from <= back.until + SLACK)
+        })
+    }
+
+    fn has_former_handed_over(&self, from: Instant, until: Instant) -> bool {
+        self.chronicle.spans.iter().any(|span| {
+            let Circumstance::HandedOver(node) = span.what else { return false };
+            (from..until + 2 * SLACK).contains(&(span.from + SLACK))
+                && self
+                    .spans(Circumstance::RunsFormerRelease(node))
+                    .any(|ran| (ran.from..=ran.until).contains(&span.from))
         })
     }
 
@@ -208,6 +219,10 @@ impl Knowledge<'_> {
                 "MISCONF" if held(Circumstance::BadDisk) => return Some("disks were full or stalled"),
                 "OOM" if self.has_maxmemory => return Some("maxmemory was reached"),
                 "NOSCRIPT" if held(Circumstance::ForwardingIsOff) => LEADER_WAIT,
+                // Release 0.3.0 answers an `EXEC` behind the seal so that its node cannot send it again.
+                "MOVED" if incident.request.ends_with("EXEC") && self.has_former_handed_over(from, until) => {
+                    return mixed
+                }
                 _ if is_former && text.starts_with(ONLY_FOR_NODES) => LEADER_WAIT,
                 _ if is_refusal(&Value::Error(text.clone())) => LEADER_WAIT,
                 _ => return None,
