@@ -752,16 +752,14 @@ impl Simulation {
     /// A node cannot go on. That is right after a fault of its disk, and a defect otherwise.
     fn fatal(&mut self, host: Host, fatal: Fatal) {
         log::info!("stops: {fatal}");
-        if matches!(fatal, Fatal::OnlyWitnesses) {
-            return self.give_dataset_back(host);
-        }
         let machine = &self.machines[host];
         let expected = match &fatal {
             fatal if disk_error(fatal).is_some_and(was_injected) => true,
             Fatal::Snapshot(_) | Fatal::SnapshotDamaged { .. } | Fatal::Log(_) => machine.may_be_damaged,
             Fatal::Promotion(_) => true,
             Fatal::Unhealable { .. } | Fatal::CutAlone { .. } => machine.may_be_damaged,
-            Fatal::Capture(_) | Fatal::Entry(_) | Fatal::Start(_) | Fatal::OnlyWitnesses => false,
+            Fatal::OnlyWitnesses => return self.give_dataset_back(host),
+            Fatal::Capture(_) | Fatal::Entry(_) | Fatal::Start(_) => false,
         };
         assert!(expected, "machine {host} stops without a fault: {fatal}");
         assert!(!machine.in_memory, "machine {host} stops, and nothing has failed there: {fatal}");
