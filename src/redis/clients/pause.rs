@@ -54,9 +54,7 @@ impl Pause {
     pub fn refuse_all(&self, state: &Serving) {
         let commands = self.postponed.borrow_mut().take();
         for (client, ending) in commands {
-            let error = |slot| {
-                redirect::for_node(state, client).unwrap_or_else(|| redirect::not_leader(&state.bridge, slot))
-            };
+            let error = |slot| redirect::unexecuted(state, client, slot);
             match ending {
                 Ending::Redirect(slot) if symbols::unblock_with_error(client, || error(slot)) => {}
                 _ => output::cut_off(client),

@@ -38,10 +38,10 @@ pub fn not_leader(bridge: &Bridge, slot: u16) -> String {
     routing::redirection(&status).map_or_else(|| NO_LEADER.to_owned(), |address| moved(slot, address))
 }
 
-/// The error that makes a forwarding node send an unexecuted command again. It would pass any other one on to its client.
-pub fn for_node(state: &Serving, client: u64) -> Option<String> {
-    let nodes = &state.forwarding.nodes;
-    nodes.has(client).then(|| nodes.redirect(client, &[], state.bridge.status().leader_addr.as_deref()))
+/// The same for a command that a forwarding node may have sent.
+pub fn unexecuted(state: &Serving, client: u64, slot: u16) -> String {
+    let for_node = state.forwarding.nodes.unexecuted(client, state.bridge.status().leader_addr.as_deref());
+    for_node.unwrap_or_else(|| not_leader(&state.bridge, slot))
 }
 
 /// Answers an `EXEC` whose transaction the filter has discarded because it may not run now.
@@ -53,7 +53,7 @@ pub fn deny_transaction(ctx: &Ctx, state: &'static Serving) -> Done {
     if state.gate.admits() == Admits::Reads && routing::redirection(&status).is_none() {
         return ctx.reply_error(NO_MAJORITY_WRITES);
     }
-    ctx.reply_error(&for_node(state, ctx.client_id()).unwrap_or_else(|| not_leader(&state.bridge, 0)))
+    ctx.reply_error(&unexecuted(state, ctx.client_id(), 0))
 }
 
 /// Slot of the command's first key; 0 for a command without keys.

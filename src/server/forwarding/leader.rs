@@ -327,4 +327,10 @@ impl Nodes {
         }
         error + &connection.nonce
     }
+
+    /// The error for a command that was not executed, if a forwarding node has sent it. That node then sends the command
+    /// again; any other error it would pass on to its client.
+    pub fn unexecuted(&self, client: u64, leader: Option<&str>) -> Option<String> {
+        self.has(client).then(|| self.redirect(client, &[], leader))
+    }
 }

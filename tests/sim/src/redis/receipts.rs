@@ -86,11 +86,7 @@ impl Server {
 
     /// The answer to a command that was not executed: `usual`, unless a forwarding node has sent it.
     pub(super) fn unexecuted(&self, id: u64, usual: Reply) -> Reply {
-        let nodes = &self.proxy.forwarding.nodes;
-        match nodes.has(id) {
-            true => Reply::Aside(nodes.redirect(id, &[], None)),
-            false => usual,
-        }
+        self.proxy.forwarding.nodes.unexecuted(id, None).map_or(usual, Reply::Aside)
     }
 
     /// Returns whether a connection has waited for this answer.
