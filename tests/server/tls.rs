@@ -153,6 +153,10 @@ fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
         wait_for(&warning, PATIENCE, || nodes[1].0.connect().run("RAFT.STATUS").text().contains(&warning));
         assert_eq!(server.field("raft_obstacle"), "plain-port");
     }
+    for (forwards, obstacle) in [("no", ""), ("yes", "plain-port")] {
+        assert!(nodes[1].0.connect().run(&format!("CONFIG SET raft.follower-proxy {forwards}")).is_ok());
+        wait_for("the obstacle to follow", PATIENCE, || nodes[1].0.field("raft_obstacle") == obstacle);
+    }
 
     // The way out that the manual names: one follower announces its other port, and is handed the leadership.
     let (mended, port) = &mut nodes[2];

@@ -247,6 +247,31 @@ fn seeds_choose_no_witness_and_no_member_without_a_vote_as_the_founder() {
     });
 }
 
+/// The witness has waited longer, and so counts the node that has moved while the other data node does not. Only the
+/// witness can then be elected.
+#[test]
+fn with_one_voter_dead_and_one_moved_the_witness_brings_the_cluster_back() {
+    let _serial = serial(seconds(180));
+    let mut cluster = form(apart_with("witness=yes", Options { size: 4, ..Options::default() }), 4);
+    let (late, moved) = (0, 1);
+    assert!(cluster.client().run("SET key value").is_ok());
+    wait_for("equal logs", PATIENCE, || {
+        (1..4).all(|node| cluster.field(node, "raft_current_index") == cluster.field(0, "raft_current_index"))
+    });
+    (0..4).for_each(|node| cluster.kill(node));
+    cluster.restart(WITNESS);
+    cluster.restart_elsewhere(moved);
+    std::thread::sleep(seconds(6));
+    cluster.restart(late);
+    wait_for("a node to serve", PATIENCE, || {
+        [late, moved].iter().any(|node| cluster.connect(*node).run("GET key").text() == "value")
+    });
+    until(&cluster, late, "INFO raft", &format!("port={},", cluster.port(moved)));
+    let log = cluster.server_at(WITNESS).log_text();
+    let before_the_move = log.split(" moves to ").next().expect("a first part");
+    assert!(!before_the_move.contains("has passed its log on"), "it has handed over in vain:\n{log}");
+}
+
 #[test]
 fn leadership_moves_to_a_priority_without_an_error_beside_a_member_that_only_reads() {
     let _serial = serial(seconds(300));
