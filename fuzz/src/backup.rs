@@ -217,7 +217,7 @@ fn damaged(mut input: Input) {
         || !folder.damaged_files().is_empty()
         || folder.open_files().next().is_some();
     assert!(is_reported || !files.iter().any(is_changed), "a damaged file is not reported");
-    let has_newest = files.keys().any(|path| path.to_string_lossy().contains("log-00000000000000000019-"));
+    let has_newest = SAMPLE.keys().next_back().is_some_and(|path| files.contains_key(path));
     if let Some(last) = folder.last_entry().ok().filter(|_| has_newest && files.len() <= SAMPLE.len()) {
         assert!(last >= 19, "K8: a file that is there shows its first entry");
     }
@@ -255,5 +255,6 @@ pub fn seeds() -> Seeds {
         ("flipped-entry", vec![3, 1, 0, 2, 0, 118, 0, 1]),
         ("cut-and-removed", vec![3, 2, 2, 5, 0, 150, 0, 5, 3, 0]),
         ("noted", vec![3, 2, 6, 1, 0, 6, 2, 0]),
+        ("noted-and-removed", vec![3, 3, 6, 5, 0, 5, 5, 0, 5, 4, 0]),
     ]
 }

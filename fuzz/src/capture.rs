@@ -5,6 +5,7 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::link::fuzz::Capture as Link;
 use redisraft::link::CaptureRequest;
+use redisraft::model::lapses::without_causes;
 use redisraft::node::replication::capture::{Capture, CaptureError, Mark, Piece};
 use redisraft::resp::{encode_command, parse_command, Limits};
 
@@ -48,11 +49,45 @@ enum Said {
     Snapshot(u64),
 }
 
+/// The note that gives a deletion its cause.
+const NOTE: &[u8] = b"RAFT.LAPSE";
+/// A `DEL` of one of these in database 1 marks the effects of a move of slots.
+const MOVE_KEYS: [&[u8]; 2] = [b"__raft_move_begin__", b"__raft_move_end__"];
+
+impl Said {
+    /// The words of an effect.
+    fn words(&self) -> Vec<&[u8]> {
+        let Said::Effect(_, command) = self else { return Vec::new() };
+        let mut args = Vec::new();
+        parse_command(command, &Limits::STREAM, &mut args).expect("it was parsed before");
+        args.into_iter().map(|range| &command[range]).collect()
+    }
+
+    fn is(&self, name: &[u8]) -> bool {
+        self.words().first().is_some_and(|word| word.eq_ignore_ascii_case(name))
+    }
+
+    fn looks_like_mark_of_move(&self) -> bool {
+        matches!(self.words()[..], [b"DEL", key] if MOVE_KEYS.contains(&key))
+    }
+
+    /// A client's `DEL` that looks like a mark names its key twice in the log.
+    fn as_logged(&self) -> Said {
+        let (Said::Effect(database, _), true) = (self, self.looks_like_mark_of_move()) else {
+            return self.clone();
+        };
+        let (key, mut command) = (self.words()[1], Vec::new());
+        encode_command(&mut command, &[b"DEL", key, key]);
+        Said::Effect(*database, command)
+    }
+}
+
 fn stream(step: u8, bytes: &[u8]) {
-    let expected = simple_reading(bytes);
+    let expected: Vec<Said> = simple_reading(bytes).iter().map(Said::as_logged).collect();
+    let has_note = bytes.windows(NOTE.len()).any(|window| window == NOTE);
     for step in [usize::from(step.max(1)), bytes.len().max(1)] {
         let (pieces, consumed, end) = feed_in(bytes, step);
-        let said = flattened(&pieces);
+        let said = flattened(&pieces, has_note);
         let effects = |said: &[Said]| -> Vec<Said> {
             said.iter().filter(|said| matches!(said, Said::Effect(..))).cloned().collect()
         };
@@ -63,7 +98,9 @@ fn stream(step: u8, bytes: &[u8]) {
         let got_marks: Vec<&Said> = said.iter().filter(|said| others(said)).collect();
         assert!(marks.starts_with(&got_marks), "{got_marks:?} of {marks:?}");
         if end.is_none() && !is_in_transaction(&expected) {
-            assert_eq!((got.len(), got_marks.len()), (all.len(), marks.len()));
+            // An HDEL waits for the next command, which may be its note.
+            assert!(all[got.len()..].iter().all(|rest| rest.is(b"HDEL")), "{got:?} of {all:?}");
+            assert_eq!(got_marks.len(), marks.len());
         }
         // All effects of a batch are before its mark; a snapshot is of exactly what is before it.
         for (number, mark) in got_marks.iter().enumerate() {
@@ -105,7 +142,8 @@ fn simple_reading(bytes: &[u8]) -> Vec<Said> {
         at += used;
         match &word(0).to_ascii_uppercase()[..] {
             b"" if args.is_empty() => {}
-            b"PING" | b"REPLCONF" => {}
+            b"PING" | b"REPLCONF" | b"RAFT.STEP" => {}
+            _ if word(0) == NOTE => {}
             b"SELECT" => database = number(1).and_then(|db| u32::try_from(db).ok()).unwrap_or(database),
             b"RAFT.MARK" => {
                 let (Some(epoch), Some(sequence)) = (number(1), number(2)) else { break };
@@ -114,14 +152,20 @@ fn simple_reading(bytes: &[u8]) -> Vec<Said> {
                 }
                 said.extend(number(3).filter(|_| args.len() > 3).map(Said::Snapshot));
             }
-            _ => said.push(Said::Effect(database, command.to_vec())),
+            name => {
+                let mut command = command.to_vec();
+                if matches!(name, b"DEL" | b"UNLINK" | b"HDEL") {
+                    command[args[0].clone()].make_ascii_uppercase(); // the spelling is the cause
+                }
+                said.push(Said::Effect(database, command));
+            }
         }
     }
     said
 }
 
 /// Each entry is read by itself: it starts and ends in database 0, and holds whole transactions.
-fn flattened(pieces: &[Piece]) -> Vec<Said> {
+fn flattened(pieces: &[Piece], has_note: bool) -> Vec<Said> {
     let mut said = Vec::new();
     for piece in pieces {
         match piece {
@@ -132,7 +176,9 @@ fn flattened(pieces: &[Piece]) -> Vec<Said> {
                 assert!(!effects.is_empty(), "an entry of nothing");
                 assert!(!is_in_transaction(&effects), "half a transaction");
                 assert_eq!(last_database(payload), 0, "an entry ends in database 0");
-                said.extend(effects);
+                assert!(has_note || *without_causes(payload) == payload[..], "a client has forged a cause");
+                let is_mark = |it: &Said| matches!(it, Said::Effect(1, _)) && it.looks_like_mark_of_move();
+                said.extend(effects.into_iter().filter(|effect| !is_mark(effect)));
             }
         }
     }
@@ -140,13 +186,7 @@ fn flattened(pieces: &[Piece]) -> Vec<Said> {
 }
 
 fn is_in_transaction(said: &[Said]) -> bool {
-    let is = |said: &Said, name: &[u8]| {
-        let Said::Effect(_, command) = said else { return false };
-        let mut args = Vec::new();
-        let whole = parse_command(command, &Limits::STREAM, &mut args).is_ok();
-        whole && args.first().is_some_and(|range| command[range.clone()].eq_ignore_ascii_case(name))
-    };
-    said.iter().rfind(|said| is(said, b"MULTI") || is(said, b"EXEC")).is_some_and(|said| is(said, b"MULTI"))
+    said.iter().rfind(|said| said.is(b"MULTI") || said.is(b"EXEC")).is_some_and(|said| said.is(b"MULTI"))
 }
 
 fn last_database(payload: &[u8]) -> u64 {
@@ -172,11 +212,17 @@ pub fn seeds() -> Seeds {
     let batches = ["SELECT 3", "SET a 1", "MULTI", "INCR b", "EXEC", "RAFT.MARK 7 42", "PING", "SET c 1"];
     let snapshot =
         ["SET a 1", "RAFT.MARK 7 2 5", "SELECT 1", "DEL a", "RAFT.MARK 7 0 6", "REPLCONF GETACK *"];
+    let note = |event| format!("RAFT.LAPSE {event} {}", crc32fast::hash(b"k"));
+    let lapses = [&note("expired"), "DEL k", "HDEL k a", "HDEL k b", &note("hexpired"), "HDEL k c"];
+    let moved = ["RAFT.STEP 0 16383", "SET a 1", "SELECT 1", "del __raft_move_end__", "RAFT.MARK 7 3"];
     vec![
         ("answers", b"\x00\x04\n+OK\r\n+OK\r\n+CONTINUE\r\n*1\r\n".to_vec()),
         ("refusal", b"\x00\x09-LOADING Redis is loading\r\n".to_vec()),
         ("batches", commands(&[1, 200], &batches)),
         ("snapshot", commands(&[1, 30], &snapshot)),
         ("open", commands(&[1, 9], &["MULTI", "SET a 1"])),
+        ("lapses", commands(&[1, 20], &lapses)),
+        ("forged", commands(&[1, 20], &["DeL a", "uNLINK b", "hDEL c d"])),
+        ("move", commands(&[1, 20], &moved)),
     ]
 }
