@@ -4,6 +4,7 @@ use crate::input::{self, Input};
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::link::Aside;
+use redisraft::model::lapses::Cause;
 use redisraft::model::receipts::{effects_length, is_remark, BatchName, Scanner, Tag};
 use redisraft::node::replication::feed::Feed;
 use redisraft::replay::append_only::Replay;
@@ -72,7 +73,7 @@ fn rewritten(bytes: &[u8]) {
     let (mut logged, mut payload) = (input::commands(bytes), Vec::new());
     logged.retain(|words| !(words.is_empty() || words[0] == b"PING" && words.len() == 2));
     logged.iter().for_each(|words| encode_command(&mut payload, words));
-    let keeps_the_others = |output: &[u8], skipped_words: usize| {
+    let keeps_the_others = |logged: &[Vec<&[u8]>], output: &[u8], skipped_words: usize| {
         let (written, mut again) = (input::commands(output), Vec::new());
         written.iter().for_each(|words| encode_command(&mut again, words));
         assert_eq!(again, output, "only whole commands are written");
@@ -86,15 +87,32 @@ fn rewritten(bytes: &[u8]) {
 
     let mut file = Vec::new();
     Replay::default().write(&payload, |bytes| std::io::Write::write_all(&mut file, bytes)).expect("memory");
-    keeps_the_others(&file, 0);
+    keeps_the_others(&logged, &file, 0);
 
     let (mut feed, mut fed) = (Feed::new(b"token".into(), "id".into(), 0, 1), Vec::new());
     feed.begin_chunk(vec![payload.into()], 1, true);
     while !feed.is_between_chunks() {
         fed.extend(feed.go_on().concat());
     }
-    keeps_the_others(&fed, 1);
-    assert!(input::commands(&fed).iter().rev().skip(1).all(|words| words[0] == b"token"));
+    let (lapses, others): (Vec<_>, Vec<_>) =
+        logged.into_iter().partition(|words| words.len() > 1 && Cause::of(words[0], 0).is_some());
+    keeps_the_others(&others, &fed, 1);
+    let fed = input::commands(&fed);
+    assert!(fed.iter().rev().skip(1).all(|words| words[0] == b"token"));
+
+    // Deletions with a cause are merged, and each keeps its spelling.
+    let mut announced = fed.iter().flat_map(|words| match &words[..] {
+        [_, b"RAFT.EFFECT", b"LAPSE", _, deletion @ ..] => with_name(deletion),
+        _ => Vec::new(),
+    });
+    for word in lapses.iter().flat_map(|words| with_name(words)) {
+        assert!(announced.any(|it| it == word), "{word:?} is lost");
+    }
+}
+
+/// Each argument of a command, beside its name.
+fn with_name<'w>(words: &[&'w [u8]]) -> Vec<(&'w [u8], &'w [u8])> {
+    words.iter().skip(1).map(|argument| (words[0], *argument)).collect()
 }
 
 fn command(effect: &Effect) {
@@ -151,6 +169,7 @@ pub fn seeds() -> Seeds {
             commands(&["HPERSIST h FIELDS 1 f", "HSETEX h FXX FIELDS 1 f v", "HINCRBY h f 1", "DEL h"]),
         ),
         ("merged", commands(&["SET a 1", "SET b 2", "XADD s IDMP p m MAXLEN ~ 5 LIMIT 9 1-1 f v", "INCR a"])),
+        ("lapses", commands(&["dEL a", "dEL b", "DeL c", "hDEL h f", "HdEL h g", "DEL d"])),
         ("broken", [&commands(&["DEL a"])[..], b"*2\r\n$3\r\nGET"].concat()),
         ("pattern", b"\x00\x05u?er*user:12".to_vec()),
     ]
