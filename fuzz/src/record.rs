@@ -5,7 +5,7 @@ use crate::input::{flip, Input};
 use crate::memory::within;
 use crate::Seeds;
 use redisraft::log::record::{record_bytes, Place, RecordHeader, RecordType, BATCH_START};
-use redisraft::log::scan::{find_own_record, own_record_at, Behind, Scanner, Step};
+use redisraft::log::scan::{find_own_record, own_record_at, Behind, Found, Scanner, Step};
 
 const SALT: u32 = 0x5A17;
 const PREV_CRC: u32 = 0xC4C;
@@ -96,14 +96,25 @@ fn found_alone(bytes: &[u8], records: &[Written]) {
     while let Some(found) =
         find_own_record(&mut window, SALT, from, bytes.len() as u64).expect("memory can be read")
     {
-        let written = records.iter().find(|written| written.offset == found.offset);
-        let written = written.expect("a record stands where one was written");
+        from = found.end();
+        let Some(written) = records.iter().find(|written| written.offset == found.offset) else {
+            assert!(is_forged(&found), "a record stands where one was written");
+            continue;
+        };
         assert_eq!((found.header.index, found.header.term), written.position);
         assert_eq!(found.payload_crc, crc32fast::hash(&written.payload));
         let record = own_record_at(&mut window, SALT, found.offset).expect("memory can be read");
         assert_eq!(record.map(|record| record.payload), Some(&written.payload[..]));
-        from = found.end();
     }
+}
+
+/// Whether the input has the checksum for this very place. The fuzzer sees what is compared; no client knows the salt.
+fn is_forged(&Found { offset, record_type, header, payload_crc }: &Found) -> bool {
+    let (kind, position) = ((record_type, header.flags), (header.index, header.term));
+    let sum = (header.length, payload_crc);
+    let at =
+        |offset| RecordHeader::sealed(Place { salt: SALT, offset }, kind, position, sum, header.prev_crc);
+    header == at(offset) && header != at(0)
 }
 
 fn write(input: &mut Input, bytes: &mut Vec<u8>, prev_crc: &mut u32) -> Written {

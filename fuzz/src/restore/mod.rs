@@ -128,13 +128,21 @@ fn entries(payloads: &[&[u8]]) {
                 continue;
             }
         };
-        let kept = &payloads[(cut.index - FIRST) as usize][..cut.bytes];
+        let payload = payloads[(cut.index - FIRST) as usize];
+        let kept = &payload[..cut.bytes];
         let mut walk = effects(kept);
         while walk.step().is_some() {}
         assert!(walk.rest().is_empty());
-        let names = commands(kept).into_iter().filter_map(|words| Some(words.first()?.to_ascii_lowercase()));
-        assert_ne!(names.rev().find(|name| name == b"multi" || name == b"exec"), Some(b"multi".into()));
+        // No server writes a transaction into another.
+        let is_nested = brackets(payload).windows(2).any(|pair| pair == [b"multi"; 2]);
+        assert!(is_nested || brackets(kept).last().is_none_or(|name| name == b"exec"));
     }
+}
+
+/// The names of the commands that begin and end a transaction.
+fn brackets(payload: &[u8]) -> Vec<Vec<u8>> {
+    let names = commands(payload).into_iter().filter_map(|words| Some(words.first()?.to_ascii_lowercase()));
+    names.filter(|name| name == b"multi" || name == b"exec").collect()
 }
 
 pub fn seeds() -> Seeds {
