@@ -46,8 +46,9 @@ class Crew:
     def start(self, role, environment, **streams):
         environment = {**environment, "LEDGER": str(self.directory / "ledger")}
         with open(self.directory / f"{role}.log", "a") as log:
-            self.processes.append(self.application.start([role], environment, log, stdout=log, **streams))
-        return self.processes[-1]
+            process = self.application.start([role], environment, log, stdout=log, **streams)
+        self.processes.append(process)
+        return process
 
     def start_workers(self, environment):
         for _ in range(self.application.workers):
