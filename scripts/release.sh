@@ -79,7 +79,10 @@ run_step() {
     mutants-unit) mutants '^Test: (?!.*--test (server|chaos))' ;;
     mutants-server) mutants '^Test: .*--test (server|chaos)' ;;
     mutants-seeds) mutants '^Seeds: ' ;;
-    seeds) cargo run --profile sim -p redisraft-sim --bin sim -- --seeds "$first..$((first + 5000))" ;;
+    seeds)
+        # So long a run must reach every rare event, and for the rarest it needs the kept seeds.
+        cargo run --profile sim -p redisraft-sim --bin sim -- --seeds "$first..$((first + 5000))" --kept tests/sim/seeds.txt
+        ;;
     properties)
         echo "PROPTEST_RNG_SEED=$first"
         PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test groups
