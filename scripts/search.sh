@@ -16,7 +16,7 @@ esac
 
 first="$(date +%s%6N)"
 echo "== simulation: from seed $first on, $minutes minutes"
-cargo run --release -p redisraft-sim --bin sim -- --seeds "$first..$((first + 1))" --minutes "$minutes"
+cargo run --release -p redisraft-sim --bin sim -- --seeds "$first..$((first + 1))" --minutes "$minutes" --kept tests/sim/seeds.txt
 
 seed="$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')"
 echo "== property tests: PROPTEST_RNG_SEED=$seed"
