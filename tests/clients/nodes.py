@@ -187,9 +187,19 @@ class Cluster:
 
     def hand_over(self):
         """Makes the next node the leader."""
-        leader = self.leader()
-        leader.call(f"RAFT.TRANSFER_LEADER {self.nodes[leader.number % 3].number}")
+        wait_for("a hand-over", self.try_hand_over)
         self.leader()
+
+    def try_hand_over(self) -> bool:
+        """On a busy machine the next node may be silent for so long that the leader gives up."""
+        leader = self.leader()
+        try:
+            leader.call(f"RAFT.TRANSFER_LEADER {self.nodes[leader.number % 3].number}")
+        except Refused as error:
+            if "not reachable" not in str(error):
+                raise
+            return False
+        return True
 
     def stop(self):
         for node in self.nodes:
