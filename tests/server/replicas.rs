@@ -256,7 +256,7 @@ fn a_replica_that_is_too_slow_is_cut_off_and_starts_over() {
     let value = "x".repeat(1 << 20);
     (0..64).for_each(|_| drop(client.repeat(&["SET", "key", &value])));
     // The log keeps its last timestamp, so a later write must bring a new one.
-    let last = cluster.number(0, "raft_current_index");
+    let last = cluster.last_index(0);
     wait_for("a purged log", PATIENCE, || {
         client.repeat(&["SET", "key", &value]);
         assert!(client.run("RAFT.DEBUG COMPACT").is_ok());

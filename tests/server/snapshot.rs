@@ -658,7 +658,7 @@ fn times_to_live_of_hash_fields_survive_snapshots() {
 
 /// The others' logs lose what the follower needs next.
 fn outrun(cluster: &Cluster, follower: usize) {
-    let needed = cluster.number(follower, "raft_current_index") + 1;
+    let needed = cluster.last_index(follower) + 1;
     for node in (0..3).filter(|node| *node != follower) {
         compact(cluster, node);
         wait_for("a log that does not help the follower", PATIENCE, || {

@@ -440,6 +440,12 @@ impl Cluster {
         }
     }
 
+    /// The end of a node's log, with every write that has been answered. `INFO raft` alone may lag behind the replies.
+    pub fn last_index(&self, node: usize) -> i64 {
+        std::thread::sleep(REPORTED);
+        self.number(node, "raft_current_index")
+    }
+
     /// Sends a write that the leader executes, and returns the index of its entry. `INFO raft` lags behind the replies,
     /// so the entry of an earlier write could be mistaken for this one: send those through here as well.
     pub fn send_until_logged(&self, leader: usize, connection: &mut Connection, lines: &[&str]) -> i64 {

@@ -79,7 +79,7 @@ fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnotice
         run_if_known(&mut connection, line);
     }
     wait_for("the times to be over", PATIENCE, || connection.run("GET last") == Value::Nil);
-    let last = cluster.number(leader, "raft_current_index");
+    let last = cluster.last_index(leader);
     wait_for("the follower", PATIENCE, || cluster.number(follower, "raft_last_applied_index") >= last);
 
     let mut listener = cluster.connect(leader);
@@ -92,7 +92,7 @@ fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnotice
         ["number", "long:hash"].map(|key| connection.run(&format!("OBJECT FREQ {key}")))
     };
     let state = |cluster: &Cluster| {
-        (counters(cluster, leader), counters(cluster, follower), cluster.field(leader, "raft_current_index"))
+        (counters(cluster, leader), counters(cluster, follower), cluster.last_index(leader))
     };
     let before = (uses(&mut connection), state(&cluster));
     wait_for_agreement(&cluster, leader);

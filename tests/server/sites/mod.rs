@@ -77,7 +77,7 @@ fn lose_the_only_dataset(cluster: &mut Cluster) -> cluster::load::Report {
     cluster.kill(1);
     let load = Load::start(&cluster.ports(), 4);
     load.wait_for_more(10);
-    let lacking = cluster.number(0, "raft_current_index");
+    let lacking = cluster.last_index(0);
     let mut client = cluster.client();
     wait_for("both to purge", PATIENCE, || {
         client.repeat(&["SET", "filler", &"x".repeat(20_000)]);

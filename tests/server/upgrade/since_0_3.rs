@@ -34,7 +34,7 @@ fn order(cluster: &Cluster, node: usize, line: &str) -> String {
 
 /// Writes until the leader has purged all entries that it had before.
 fn purge(cluster: &Cluster, leader: usize) {
-    let last = cluster.number(leader, "raft_current_index");
+    let last = cluster.last_index(leader);
     wait_for("the log to be purged", PATIENCE, || {
         order(cluster, leader, &format!("SET filler {}", "x".repeat(70_000)));
         cluster.connect(leader).run("RAFT.DEBUG COMPACT");
