@@ -24,7 +24,7 @@ output() {
 
 # rows TEST: the rows of the table that this measurement among the server tests prints.
 rows() {
-    output cargo test --quiet --release --workspace --test server "$1" -- --exact --ignored --nocapture |
+    output cargo test --quiet --workspace --test server "$1" -- --exact --ignored --nocapture |
         sed -n 's/^[^|]*\(|.*|\)$/\1/p'
 }
 
@@ -95,7 +95,7 @@ vanish() {
 
 import() {
     { echo "| | seconds |" && output scripts/bench-import.sh | sed -n 's/^\(\w\+\): \([0-9.]\+\) s$/| \1 | \2 |/p' | tr _ ' '; } | table
-    MEGABYTES=1000 output cargo test --quiet --release --workspace --test server takeover::a_master_under_load -- --nocapture |
+    MEGABYTES=1000 output cargo test --quiet --workspace --test server takeover::a_master_under_load -- --nocapture |
         sed -n 's/^\W*\([0-9]\+ keys: copy .*\)/A takeover of \1./p'
     machine
 }
@@ -112,6 +112,8 @@ for part in "$@"; do
 done
 cargo build --release --quiet
 export REDISRAFT_SO="$PWD/target/release/libredisraft.so"
+# For the tests that measure this module. Their release build would take longer than most measurements.
+export CARGO_PROFILE_DEV_OPT_LEVEL=1
 for part in "$@"; do
     case "$part" in
     distance) BESIDE='' scripts/bench-distance.sh ;;
