@@ -198,6 +198,7 @@ class Cluster:
         except Refused as error:
             if "not reachable" not in str(error):
                 raise
+            print(f"a hand-over is asked for again: {error}", file=sys.stderr)
             return False
         return True
 
