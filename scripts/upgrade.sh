@@ -20,7 +20,7 @@ build() {
     # because their sources get a later time than any of these files.
     if [ -d "$built/debug/deps" ]; then
         (cd "$built" && find debug/{.fingerprint,build} debug/deps/{lib*,*.d} -prune ! -name '*redisraft*' -print0 |
-            xargs -0 cp -a --parents -t "$home/build")
+            sort -zu | xargs -0 cp -a --parents -t "$home/build")
     fi
     git archive "$1" | tar -x --touch -C "$home/source"
     # A build for tests has the same features of the dependencies.
