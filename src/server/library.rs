@@ -85,13 +85,17 @@ impl Library {
     }
 
     /// A group is never plain, as its clients need the map of slots. A node that does not forward shows its true role.
-    pub fn looks(self, status: &Status, settings: &Settings, is_group: bool) -> Looks {
+    ///
+    /// So does one whose server loads a dataset (`is_loading`). The state does not tell that: it is also `Loading` for a moment
+    /// at each change of role, and the node forwards meanwhile.
+    pub fn looks(self, status: &Status, settings: &Settings, is_group: bool, is_loading: bool) -> Looks {
         if settings.gateway {
             return Looks { is_plain: true, cluster_enabled: false, is_lone_master: true };
         }
         let hides = settings.plain_server && !is_group;
         let is_plain = hides && self.name != Name::Exporter;
-        let serves_all = settings.follower_proxy && status.state == State::Up && !status.node_role.is_witness;
+        let is_member = matches!(status.state, State::Loading | State::Up);
+        let serves_all = settings.follower_proxy && is_member && !is_loading && !status.node_role.is_witness;
         let stands_in = self.sees_plain_servers
             && settings.sentinel_clients != SentinelClients::None
             && status.role != Role::Leader;
@@ -129,10 +133,28 @@ mod tests {
         exporter.names_connection(b"redis_exporter");
         let plain = Looks { is_plain: true, cluster_enabled: false, is_lone_master: true };
         let cluster = Looks { is_plain: false, cluster_enabled: true, is_lone_master: false };
-        assert_eq!(other.looks(&status(), &settings, false), plain);
-        assert_eq!(other.looks(&status(), &settings, true), cluster);
-        assert_eq!(exporter.looks(&status(), &settings, false), cluster);
+        assert_eq!(other.looks(&status(), &settings, false, false), plain);
+        assert_eq!(other.looks(&status(), &settings, true, false), cluster);
+        assert_eq!(exporter.looks(&status(), &settings, false, false), cluster);
         let redirecting = Settings { follower_proxy: false, ..settings };
-        assert_eq!(other.looks(&status(), &redirecting, false), Looks { is_lone_master: false, ..plain });
+        let as_it_is = Looks { is_lone_master: false, ..plain };
+        assert_eq!(other.looks(&status(), &redirecting, false, false), as_it_is);
+    }
+
+    #[test]
+    fn a_node_that_forwards_is_a_master_while_it_changes_its_role_but_not_while_it_loads() {
+        let forwarding = Settings { follower_proxy: true, ..Settings::default() };
+        let plain = Settings { plain_server: true, ..forwarding.clone() };
+        let mut stack_exchange = Library::default();
+        stack_exchange.learns_databases();
+        stack_exchange.asks_for_masters();
+        for (library, settings) in [(Library::default(), plain), (stack_exchange, forwarding)] {
+            let is_master = |state, is_loading| {
+                let status = Status { state, role: Role::Follower, ..status() };
+                library.looks(&status, &settings, false, is_loading).is_lone_master
+            };
+            assert!(is_master(State::Up, false) && is_master(State::Loading, false));
+            assert!(!is_master(State::Loading, true) && !is_master(State::Removed, false));
+        }
     }
 }

@@ -65,3 +65,23 @@ fn every_node_is_a_plain_server_except_to_the_exporter() {
     assert!(follower.run("HELLO 2").text().contains("role replica"));
     assert!(follower.run("CLUSTER INFO").is_error("ERR This instance has cluster support disabled"));
 }
+
+#[test]
+fn no_node_shows_itself_as_a_replica_during_a_hand_over() {
+    let _serial = serial(seconds(90));
+    let settings = CALM.iter().chain(&["follower-proxy=yes", "plain-server=yes"]);
+    let module_arguments = settings.map(|it| it.to_string()).collect();
+    let mut cluster = Cluster::start_with(&Options { size: 2, module_arguments, ..Options::default() });
+    cluster.transfer(0);
+    cluster.wait_converged();
+    let mut connections = [0, 1].map(|node| cluster.connect(node));
+    std::thread::scope(|scope| {
+        let hand_overs = scope.spawn(|| [1, 0, 1, 0].into_iter().for_each(|node| cluster.transfer(node)));
+        while !hand_overs.is_finished() {
+            for connection in &mut connections {
+                assert_eq!(connection.run("ROLE").array()[0].text(), "master");
+                assert!(connection.run("HELLO 2").text().contains("role master"));
+            }
+        }
+    });
+}

@@ -71,7 +71,8 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
 /// How this node describes itself to a client, or to any that is not known.
 pub fn looks(state: &Serving, client: Option<u64>) -> Looks {
     let library = client.map(|client| state.clients.get(client).library).unwrap_or_default();
-    library.looks(&state.bridge.status(), &module_settings::current(), state.slots.is_group())
+    let is_loading = wait::is_loading(state.context, &state.roles);
+    library.looks(&state.bridge.status(), &module_settings::current(), state.slots.is_group(), is_loading)
 }
 
 /// To be called when the server has become a replica, and when the settings have changed.
