@@ -14,7 +14,7 @@ const DATASET: &str = "FLUSHALL;FUNCTION FLUSH;MSET string:0 10 string:1 text;PE
     XADD stream:0 2-1 a 2;XGROUP CREATE stream:0 g 0;XREADGROUP GROUP g c COUNT 1 STREAMS stream:0 >;XADD stream:1 1-1 a 1;\
     XGROUP CREATE stream:1 g $;GEOADD geo:0 13.3 38.1 a 15.1 37.5 b;GEOADD geo:1 13.3 38.1 c;PFADD hyperloglog:0 a b c;\
     PFADD hyperloglog:1 a;PFCOUNT hyperloglog:1;VADD vectorset:0 VALUES 2 1 0 a;ARSET array:0 0 a b c;SELECT 1;\
-    SET string:0 one;RPUSH list:0 one;SELECT 0;SET string:2 gone PX 1;PEXPIRE set:2 1;HPEXPIRE hash:2 1 FIELDS 1 a";
+    SET string:0 one;RPUSH list:0 one;SELECT 0;SET string:2 gone PX 1;HPEXPIRE hash:2 1 FIELDS 1 a";
 
 const LIBRARY: &str = "#!lua name=effects\n\
     local function run(keys, words) return redis.pcall(unpack(words)) end\n\
@@ -97,6 +97,14 @@ pub fn prepare(connection: &mut Connection) {
     for _ in &commands {
         let reply = connection.receive().expect("a reply");
         assert!(!matches!(reply, Value::Error(_)) || reply.is_error("ERR unknown command"), "{reply}");
+    }
+    // Redis 7.0 reads the clock twice, and deletes the key at once if the millisecond has ended in between.
+    loop {
+        let [before, _, after] = ["DBSIZE", "PEXPIRE set:2 1", "DBSIZE"].map(|line| connection.run(line));
+        if before == after {
+            break;
+        }
+        connection.run("SADD set:2 a");
     }
     std::thread::sleep(cluster::millis(2));
 }
