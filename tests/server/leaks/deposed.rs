@@ -35,6 +35,8 @@ fn a_leader_that_was_paused_answers_what_has_reached_its_successor() {
         stage.run("RPUSH jobs job");
         let mut subscriber = stage.client();
         subscriber.run("SUBSCRIBE news");
+        let mut last = stage.client();
+        last.run("HELLO 3;SUBSCRIBE nothing");
         stage.stall();
         let mut reader = stage.sender("GET k");
         let mut worker = stage.sender("BRPOP jobs 0");
@@ -44,12 +46,16 @@ fn a_leader_that_was_paused_answers_what_has_reached_its_successor() {
         stage.wait_local("GET s", "1");
         stage.settle();
         let mut kept = counters(stage, "kept");
+        // A command from an I/O thread may run after its turn's mark. Its own mark then comes without an entry, and only a
+        // later entry confirms it. Redis keeps a subscriber on the main thread.
+        last.send("SET last 1");
+        stage.wait_local("GET last", "1");
         stage.settle();
         wait_for("the entries to reach the others", PATIENCE, || {
-            let last = |node| stage.cluster.number(node, "raft_current_index");
-            let before = last(LEADER);
+            let index = |node| stage.cluster.number(node, "raft_current_index");
+            let before = index(LEADER);
             std::thread::sleep(cluster::millis(50)); // `INFO raft` lags
-            [LEADER, FOLLOWER, OTHER].map(last) == [before; 3]
+            [LEADER, FOLLOWER, OTHER].map(index) == [before; 3]
         });
         stage.cluster.isolate(&stage.ids, LEADER, Fault::Cut);
         let mut lost = counters(stage, "lost");
