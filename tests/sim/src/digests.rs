@@ -80,12 +80,19 @@ impl Simulation {
             ),
         };
         let name = key_name(planted.database, &planted.key);
-        (server.saver.slicer.planted, self.planted_at) = (Some(planted), Some(host));
+        (server.saver.slicer.planted, self.planted_at) = (Some(planted.clone()), Some(host));
         self.converge(EXTRA_US, |simulation| {
             let mut processes = simulation.machines.iter().flat_map(|machine| &machine.process);
             let is_named =
                 processes.any(|it| it.world.bridge.status().comparison.slices.difference.contains(&name));
-            (!is_named).then(|| format!("nobody names {name} of machine {host}"))
+            if is_named {
+                return None;
+            }
+            // A late hand-over may end in a reload, which takes the difference away.
+            if let Some(process) = &mut simulation.machines[host].process {
+                process.server.saver.slicer.planted.get_or_insert_with(|| planted.clone());
+            }
+            Some(format!("nobody names {name} of machine {host}"))
         });
         coverage::mark(mark);
         let voters = hosts.iter().filter(|(_, is_voting)| *is_voting).count();
