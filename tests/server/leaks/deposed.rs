@@ -48,14 +48,15 @@ fn a_leader_that_was_paused_answers_what_has_reached_its_successor() {
         let mut kept = counters(stage, "kept");
         // A command from an I/O thread may run after its turn's mark. Its own mark then comes without an entry, and only a
         // later entry confirms it. Redis keeps a subscriber on the main thread.
-        last.send("SET last 1");
-        stage.wait_local("GET last", "1");
+        if stage.plan.io_threads {
+            last.send("SET last 1");
+            stage.wait_local("GET last", "1");
+        }
         stage.settle();
         wait_for("the entries to reach the others", PATIENCE, || {
-            let index = |node| stage.cluster.number(node, "raft_current_index");
-            let before = index(LEADER);
-            std::thread::sleep(cluster::millis(50)); // `INFO raft` lags
-            [LEADER, FOLLOWER, OTHER].map(index) == [before; 3]
+            let [first, others @ ..] =
+                [LEADER, FOLLOWER, OTHER, LEADER].map(|node| stage.cluster.last_index(node));
+            others == [first; 3]
         });
         stage.cluster.isolate(&stage.ids, LEADER, Fault::Cut);
         let mut lost = counters(stage, "lost");

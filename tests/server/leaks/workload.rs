@@ -1,6 +1,6 @@
 //! What the clients of the search send: commands of the whole table, with odd options, alone, in transactions and in scripts.
 
-use cluster::{Connection, Value};
+use cluster::{wait_for, Connection, Value, PATIENCE};
 
 use super::table::{entries, Entry};
 use crate::effects::arguments::{Generator, Samples};
@@ -99,13 +99,13 @@ pub fn prepare(connection: &mut Connection) {
         assert!(!matches!(reply, Value::Error(_)) || reply.is_error("ERR unknown command"), "{reply}");
     }
     // Redis 7.0 reads the clock twice, and deletes the key at once if the millisecond has ended in between.
-    loop {
+    wait_for("a key that outlives its PEXPIRE", PATIENCE, || {
         let [before, _, after] = ["DBSIZE", "PEXPIRE set:2 1", "DBSIZE"].map(|line| connection.run(line));
-        if before == after {
-            break;
+        if before != after {
+            connection.run("SADD set:2 a");
         }
-        connection.run("SADD set:2 a");
-    }
+        before == after
+    });
     std::thread::sleep(cluster::millis(2));
 }
 
