@@ -6,7 +6,7 @@ use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
 use super::stored::SLOT;
 use super::tap::{address, peer_address, Call, Message};
 use super::{recordings, RELEASES, SINCE_0_4};
-use cluster::{seconds, serial, wait_for, PATIENCE};
+use cluster::{require, seconds, serial, wait_for, Server, Setup, PATIENCE};
 use redisraft::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -218,7 +218,19 @@ fn read(recording: &Path, name: &str) -> Vec<Call> {
 #[test]
 fn nodes_and_groups_call_and_answer_as_recorded() {
     let _serial = serial(seconds(240) * RELEASES.len() as u32);
-    for (recording, protocol) in recordings() {
+    assert_calls(recordings().filter(|(_, protocol)| *protocol < SINCE_0_4).collect());
+}
+
+#[test]
+fn nodes_groups_and_gateways_call_and_answer_as_recorded_since_0_4() {
+    let _serial = serial(seconds(240) * RELEASES.len() as u32);
+    require!(Server::start(Setup::with_module()).field("raft_server_checked") == "yes", "slices");
+    assert_calls(recordings().filter(|(_, protocol)| *protocol >= SINCE_0_4).collect());
+}
+
+fn assert_calls(recordings: Vec<(PathBuf, u32)>) {
+    assert!(!recordings.is_empty());
+    for (recording, protocol) in recordings {
         let story = Story::play(None, &recording, protocol);
         let secret = story.secret();
         assert_eq!(fs::read_to_string(recording.join("secret")).unwrap().trim(), super::forms::hex(&secret));

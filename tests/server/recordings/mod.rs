@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 /// The releases that `recorder.rs` has recorded: the commit of each, and its version of the peer protocol.
 const RELEASES: &[(&str, u32)] = &[
     ("bbd4133a", 3), // 0.3.0
+    ("fc8e4cf0", 4), // 0.4.0
 ];
 
 /// The protocol of release 0.4. Earlier recordings lack what that release has added, on the wire and on disk.
