@@ -68,10 +68,11 @@ idle_checks() {
     renice -n 19 -p "$BASHPID" >/dev/null || true
     check "other tests" cargo test --workspace --no-fail-fast --lib --bins --test groups --test log --test tidy --test transcripts --test usage --example consensus --example corpus
     check "examples in comments" cargo test --workspace --doc
-    check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
     check "simulation, each seed twice" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..15 --twice
-    check "the manual and its links" scripts/manual.sh
+    # It locks the build directory. In this place that meets the longest of the timed checks, which needs it only to begin.
     check "lints" cargo clippy --workspace --all-targets -- -D warnings
+    check "simulation" cargo run --profile sim -p redisraft-sim --bin sim -- --seeds 0..330 --kept tests/sim/seeds.txt
+    check "the manual and its links" scripts/manual.sh
 }
 
 # Everything here uses the debug build of the full run, so an edit is compiled once.
