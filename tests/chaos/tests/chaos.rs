@@ -60,9 +60,9 @@ fn shipped_cluster_survives_a_new_password_and_a_wiped_disk() {
             (0, 0, Fault::Rotate(FOLLOWER)),
             (500, 500, Fault::Kill(Target::Leader)),
         ],
-        &[(0, 100, Fault::Wipe(FOLLOWER)), (0, 2_000, Fault::Pause(Target::Leader))],
+        &[(0, 100, Fault::Wipe(FOLLOWER)), (0, 6_000, Fault::Pause(Target::Leader))],
     ];
-    play(&written(1, 3, &[], &rounds), &[effects::PASSWORDS, effects::REPLACED]);
+    play(&written(1, 3, &[], &rounds), &[effects::PASSWORDS, effects::REPLACED, effects::REVOKED_LOGINS]);
 }
 
 #[test]
