@@ -11,6 +11,7 @@
 #     forwarding  the leader's CPU for forwarded writes, and the pause of a follower's client at kill -9 of the leader
 # BESIDE="before=FILE .." measures other module files in the same run. REDIS_SERVER is redis-8.8 of scripts/servers.sh
 # unless it is set. STRETCH=100 suits a busy machine, and STRETCH=1 one with many cores. ROUNDS repeats the last three parts.
+# REDISRAFT_SO names a module that is built already.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
@@ -25,7 +26,8 @@ if [[ " ${parts[*]} " == *" latency "* ]] && [ "${OTHERS:-1}" != 0 ] && ! comman
     export ETCD="$PWD/target/etcd/usr/bin/etcd"
     [ -x "$ETCD" ] || (mkdir -p target/etcd && cd target/etcd && apt-get download -qq etcd-server && dpkg -x etcd-server*.deb .)
 fi
-cargo build --release --quiet -p redisraft -p redisraft-bench
+export_release_module
+cargo build --release --quiet -p redisraft-bench
 bench="${CARGO_TARGET_DIR:-target}/release/bench"
 ulimit -Sn "$(ulimit -Hn)"
 

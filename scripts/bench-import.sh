@@ -4,8 +4,7 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-[ -n "${REDISRAFT_SO:-}" ] || cargo build --release --quiet
-module="$(realpath "${REDISRAFT_SO:-target/release/libredisraft.so}")"
+export_release_module
 old="${PORT:-7379}" new=$((${PORT:-7379} + 1)) replication=$((${PORT:-7379} + 2))
 work="$(mktemp -d)"
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
@@ -25,7 +24,7 @@ start() {
     done
 }
 found() {
-    start new "$new" --loadmodule "$module" --raft.replication-port "$replication"
+    start new "$new" --loadmodule "$REDISRAFT_SO" --raft.replication-port "$replication"
     cli new RAFT.CLUSTER INIT
 }
 stop() {

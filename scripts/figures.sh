@@ -4,6 +4,7 @@
 #   scripts/figures.sh            all parts, in some hours
 #   scripts/figures.sh PART ..    distance forwarding large witness groups vanish import log
 # `large` needs 19 GB of memory and 33 GB of disk, and `witness` 10 GB of memory and more of disk.
+# REDISRAFT_SO names a module that is built already, such as that of the release's tarball.
 # BESIDE="0.3.0=FILE" adds a column to `forwarding`; FILE is a release build of that module.
 # LARGE_LOG=target/release-logs/large.log takes the figures for 8 GB from that run, which must be of this code.
 set -euo pipefail
@@ -110,8 +111,7 @@ put() {
 for part in "$@"; do
     [[ " ${all[*]} " == *" $part "* ]] || { echo "there is no part '$part'; the parts are: ${all[*]}" >&2 && exit 2; }
 done
-cargo build --release --quiet
-export REDISRAFT_SO="$PWD/target/release/libredisraft.so"
+export_release_module
 # For the tests that measure this module. Their release build would take longer than most measurements.
 export CARGO_PROFILE_DEV_OPT_LEVEL=1
 for part in "$@"; do

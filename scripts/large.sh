@@ -15,13 +15,10 @@ if [ -z "${REDIS_SERVER:-}" ]; then
     scripts/servers.sh redis-8.8
     REDIS_SERVER="$(server_of redis-8.8)"
 fi
-if [ -z "${REDISRAFT_SO:-}" ]; then
-    cargo build --release --quiet
-    REDISRAFT_SO=target/release/libredisraft.so
-fi
+export_release_module
 # The clients need no speed, and a release build would end at a panic without stopping its servers.
 cargo build --quiet --workspace --bins
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
-export REDIS_SERVER REDISRAFT_SO LOGS="${LOGS:-target/large-logs}"
+export REDIS_SERVER LOGS="${LOGS:-target/large-logs}"
 TMPDIR="$work" target/debug/bench large "${1:-8000}" "${2:-1800}" "${@:3}"

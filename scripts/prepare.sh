@@ -95,6 +95,15 @@ export_module() {
     export REDISRAFT_SO
 }
 
+# export_release_module: the same with a release build. Another choice of packages would compile the module again.
+export_release_module() {
+    if [ -z "${REDISRAFT_SO:-}" ]; then
+        cargo build --release --quiet
+        REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/release/libredisraft.so"
+    fi
+    export_module
+}
+
 # count_tests LOG ..: one line of totals. The test runner counts as passed what `require!` has skipped.
 count_tests() {
     awk '/^test result:/ { passed += $4; failed += $6 } /SKIPPED [a-z0-9_:]+ \(/ { skipped++ }
