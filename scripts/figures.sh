@@ -79,7 +79,7 @@ groups() {
         for variant in BATCH=100 HASHES=1 KEYS=10000000; do
             (export "${variant?}" && rows "$move") | sed -n "s/, move |/, \`$variant\` |/p"
         done
-    } | table
+    } | sed '/Valkey, .BATCH/d; s/[^|]*|$//' | table # Valkey has no batches, and the last column is the memory
     { echo "| | a pipelined \`GET\` |" && rows groups::figures::cpu_of_a_pipelined_get_by_the_number_of_groups; } | table
     echo "The \`GET\`s ran on $(machine)"
 }
