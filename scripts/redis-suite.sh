@@ -16,8 +16,7 @@ version="$("$server" --version | sed -n 's/.* v=\([0-9.]*\).*/\1/p')"
 kind="$("$server" --version | sed -n 's/^\([A-Za-z]*\) server.*/\L\1/p')"
 home="$PWD/target/suite/$kind-$version"
 first_port="${PORT:-7391}"
-module="$(realpath -m "${REDISRAFT_SO:-target/release/libredisraft.so}")"
-[ -n "${REDISRAFT_SO:-}" ] || cargo build --release --quiet --lib
+export_release_module
 
 fail() {
     echo "$1" >&2
@@ -76,7 +75,7 @@ start() {
     fi
     local port how=(init)
     for ((port = first_port; port < first_port + $1; port++)); do
-        start_server "$port" --loadmodule "$module" "addr=127.0.0.1:$port" election-timeout=20000 main-stall-limit=0 \
+        start_server "$port" --loadmodule "$REDISRAFT_SO" "addr=127.0.0.1:$port" election-timeout=20000 main-stall-limit=0 \
             disk-stall-limit=0 log-fsync=no
         redis-cli -e -p "$port" raft.cluster "${how[@]}" >/dev/null
         how=(join "127.0.0.1:$first_port")
