@@ -380,6 +380,7 @@ impl Node {
         self.pump_states(world);
         // Before the facts and the purge, which depend on the state of the backups.
         self.pump_backups(world);
+        self.pump_backup_entries(world)?;
 
         // Claims that have expired, and announcements that the log has outdated, must not become moves.
         self.pump_presences(world);

@@ -100,6 +100,8 @@ pub(super) struct Reports {
     pub lag: Lag,
     leader: Option<NodeId>,
     leader_changes: u64,
+    /// The term in which this node leads.
+    led_term: Option<Term>,
     /// This node has stood for election since it last knew a leader.
     seeks_leader: bool,
     commit: Stage,
@@ -120,8 +122,12 @@ impl Reports {
             (Role::PreCandidate | Role::Candidate, None) if !self.seeks_leader => {
                 log::info!("this node stands for election (term {term})")
             }
+            (_, None) if self.led_term == Some(term) => {
+                log::info!("this node has stepped down (term {term})")
+            }
             (_, None) => log::debug!("no leader is known (term {term})"),
         }
+        self.led_term = (role == Role::Leader).then_some(term);
         self.seeks_leader =
             matches!(role, Role::PreCandidate | Role::Candidate) || self.seeks_leader && leader.is_none();
         if leader.is_some() && leader != self.leader {

@@ -71,8 +71,13 @@ pub trait World {
     /// Reads an entry. `LogError::Damaged` reports a hole, which `holes` lists from then on. Any other error is
     /// fatal.
     fn read(&self, index: u64) -> Result<Entry, LogError>;
-    /// Like `read`, but returns `None` while a long entry is read in the background. A turn follows when it is ready.
+    /// Like `read`, but returns `None` while the entry is read in the background, because it is long or the disk is
+    /// slow. A turn follows when it is ready.
     fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
+        self.read_unless_long(index)
+    }
+    /// Like `read_soon`, but waits for a slow disk. For a caller that cannot ask again.
+    fn read_unless_long(&self, index: u64) -> Result<Option<Entry>, LogError> {
         self.read(index).map(Some)
     }
     /// The entries that were durable and can no longer be read, in order.

@@ -20,6 +20,7 @@ mod released;
 mod released_api;
 mod replace;
 mod rotation;
+mod slow_reads;
 mod snapshot_store;
 mod sparse;
 mod store;

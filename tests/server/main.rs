@@ -75,6 +75,7 @@ mod sentinel;
 mod sharing;
 mod sites;
 mod slots;
+mod slow_reads;
 mod snapshot;
 mod space;
 mod start;

@@ -45,6 +45,7 @@ fn leader_without_peers(fault: Fault) {
     wait_for("the leader to step down", seconds(5), || cluster.field(leader, "raft_role") != "leader");
     let took = cut.elapsed();
     assert!(took < seconds(20), "stepping down took {took:?}");
+    assert!(cluster.server(leader).log_text().contains("this node has stepped down"));
 
     wait_for("a new leader", seconds(10), || cluster.find_leader().is_some_and(|node| node != leader));
     let others: Vec<u16> = (0..3).filter(|node| *node != leader).map(|node| cluster.port(node)).collect();

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 pub enum BackupRequest {
     /// Takes the report, which is also a sign of life.
     Look(Option<Report>, Sender<View>),
-    /// The first of these entries, as far as they are committed and can be read now.
+    /// The first of these entries, as far as they are committed and not damaged.
     Entries(RangeInclusive<Index>, Sender<Vec<Entry>>),
     /// The newest snapshot, if it holds this entry. Otherwise one is made.
     Snapshot(Index, Sender<Base>),

@@ -439,7 +439,7 @@ impl Node {
         if !held {
             return Ok(Some(None));
         }
-        match world.read_soon(wanted.index) {
+        match world.read_unless_long(wanted.index) {
             Ok(entry) => Ok(entry.map(Some)),
             // The entry is purged, or damaged here too. `pump_repair` handles the damage in this turn.
             Err(LogError::Damaged(_) | LogError::OutOfRange { .. }) => Ok(Some(None)),

@@ -314,7 +314,7 @@ fn doubt_entries<W: World>(rollback: &mut Rollback, world: &W, indexes: RangeInc
         if rollback.needs_reload() {
             return;
         }
-        match world.read_soon(index) {
+        match world.read_unless_long(index) {
             Ok(Some(entry)) if entry.kind == Kind::Normal => rollback.executed(&entry.payload),
             Ok(Some(_)) => {}
             Ok(None) | Err(_) => rollback.give_up(&format!("entry {index} is too long, or cannot be read")),

@@ -204,6 +204,10 @@ impl World for RealWorld {
         self.log().read_soon(index)
     }
 
+    fn read_unless_long(&self, index: u64) -> Result<Option<Entry>, LogError> {
+        self.log().read_unless_long(index)
+    }
+
     fn holes(&self) -> Vec<Hole> {
         self.log().holes()
     }

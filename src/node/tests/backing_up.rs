@@ -5,7 +5,7 @@ use crate::model::bridge::backups::{BackupRequest, Report, View};
 use crate::model::bridge::Answer;
 use crate::model::status::backups::BackupFacts;
 use crate::node::frames::{Facts, MembershipFrame};
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{channel, TryRecvError};
 
 fn leader_with_backups() -> Driven {
     let mut leader = Driven::leader_of_three();
@@ -55,6 +55,20 @@ fn only_committed_entries_are_given_for_backups() {
     leader.node.on_backup_request(&mut leader.world, BackupRequest::Entries(3..=9, reply)).unwrap();
     assert_eq!(replies.try_recv().unwrap(), [effects(3, 2, "SET k committed")]);
     assert_eq!((leader.look(None).commit, leader.world.last_index()), (3, 4));
+}
+
+#[test]
+fn the_backup_thread_waits_for_entries_from_a_slow_disk() {
+    let mut leader = leader_with_backups();
+    leader.commit("old", 1);
+    leader.world.reads_slowly = true;
+    let (reply, replies) = channel();
+    leader.node.on_backup_request(&mut leader.world, BackupRequest::Entries(3..=3, reply)).unwrap();
+    leader.turn();
+    assert_eq!(replies.try_recv(), Err(TryRecvError::Empty));
+    leader.world.reads_slowly = false;
+    leader.turn();
+    assert_eq!(replies.try_recv().unwrap(), [effects(3, 2, "SET k old")]);
 }
 
 #[test]

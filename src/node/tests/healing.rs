@@ -271,6 +271,7 @@ fn what_is_asked_for_is_given_only_if_it_is_exactly_that_and_intact() {
         frames.filter(|(_, frame)| matches!(frame, EntryFrame::Fetched(..))).collect::<Vec<_>>()
     };
     let entry = node.world.entries[2].clone();
+    node.world.reads_slowly = true; // the asker would take silence for a refusal
     assert_eq!(answer(&mut node, at(3, 1)), [(3, EntryFrame::Fetched(at(3, 1), Some(entry)))]);
     for other in [at(3, 2), at(5, 1), at(0, 0), at(u64::MAX, 1)] {
         assert_eq!(answer(&mut node, other), [(3, EntryFrame::Fetched(other, None))]);

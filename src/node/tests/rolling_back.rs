@@ -73,7 +73,9 @@ fn entries_are_rolled_back_by_their_keys_whenever_they_are_truncated() {
         node.depose();
         for step in 0..3 {
             if step == steps_before {
+                node.world.reads_slowly = true; // that is no reason for a reload
                 node.append(2, 3, (3, 2), &[effects(4, 3, "INCR new")], 3);
+                node.world.reads_slowly = false;
             }
             match step {
                 0 => node.final_mark(1),

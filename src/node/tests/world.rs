@@ -44,6 +44,8 @@ pub struct PaperWorld {
     pub lists: Cell<usize>,
     /// Whether what is damaged on the disk can still be read from memory.
     pub in_memory: bool,
+    /// Whether only a caller that waits for the disk gets an entry.
+    pub reads_slowly: bool,
     /// Links that are down.
     pub unconnected: BTreeSet<NodeId>,
     /// Peers at whose address a process without a cluster answers.
@@ -94,6 +96,7 @@ impl PaperWorld {
             unseen: RefCell::default(),
             lists: Cell::new(0),
             in_memory: false,
+            reads_slowly: false,
             unconnected: BTreeSet::new(),
             vacant: BTreeSet::new(),
             keyring: Disk::new(0),
@@ -275,6 +278,10 @@ impl World for PaperWorld {
             Some(false) if !self.in_memory => Err(LogError::Damaged(Box::new(self.hole(index)))),
             _ => Ok(self.entries[(index - self.begins_behind) as usize - 1].clone()),
         }
+    }
+
+    fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
+        (!self.reads_slowly).then(|| self.read(index)).transpose()
     }
 
     fn holes(&self) -> Vec<Hole> {

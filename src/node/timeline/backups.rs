@@ -13,6 +13,7 @@ use crate::model::settings::Settings;
 use crate::model::status::backups::{BackupFacts, BackupStatus};
 use crate::node::{Fatal, World};
 use std::ops::RangeInclusive;
+use std::sync::mpsc::Sender;
 
 /// The bytes that the backup thread is given at once, unless a single entry is longer.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -32,6 +33,8 @@ pub(crate) struct Backups {
     heard_us: u64,
     /// The requests of `RAFT.BACKUP NOW`, in order.
     waiting: Vec<Ticket>,
+    /// The entries that the backup thread waits for.
+    wanted: Option<(RangeInclusive<Index>, Sender<Vec<Entry>>)>,
     facts: BackupFacts,
 }
 
@@ -186,6 +189,21 @@ impl Backups {
         }
     }
 
+    pub(super) fn on_entries_wanted(&mut self, wanted: RangeInclusive<Index>, reply: Sender<Vec<Entry>>) {
+        self.wanted = Some((wanted, reply));
+    }
+
+    /// Gives the backup thread the next entries, once the first one has been read (K4). It takes an empty reply for the
+    /// end of its round. A damaged entry is given when it has been repaired.
+    pub(super) fn give_entries<W: World>(&mut self, log: &LogView<W>) -> Result<(), Fatal> {
+        let Some((wanted, reply)) = &self.wanted else { return Ok(()) };
+        if let Some(entries) = log.read_committed(wanted.clone(), CHUNK_BYTES, ENTRY_BYTES)? {
+            drop(reply.send(entries));
+            self.wanted = None;
+        }
+        Ok(())
+    }
+
     fn refuse_all(&mut self, reason: &str) -> Vec<Effect> {
         self.answer(Ticket::MAX, Answer::Refused(reason.into()))
     }
@@ -194,12 +212,4 @@ impl Backups {
         let count = self.waiting.partition_point(|ticket| *ticket <= through);
         self.waiting.drain(..count).map(|ticket| Effect::Answer(ticket, answer.clone())).collect()
     }
-}
-
-/// The next entries for the backup thread (K4). A damaged entry is given when it has been repaired.
-pub(super) fn entries<W: World>(
-    log: &LogView<W>,
-    wanted: RangeInclusive<Index>,
-) -> Result<Vec<Entry>, Fatal> {
-    log.read_committed(wanted, CHUNK_BYTES, ENTRY_BYTES)
 }

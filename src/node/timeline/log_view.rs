@@ -29,18 +29,19 @@ impl<'a, W: World> LogView<'a, W> {
     }
 
     /// The first committed entries of `wanted`, until they have `chunk_bytes`. Each counts as `entry_bytes` longer than its
-    /// payload. They end before an entry that is damaged, or is still being read.
+    /// payload. They end before an entry that is damaged, or is still being read. `None` if the first one is being read.
     pub fn read_committed(
         &self,
         wanted: RangeInclusive<Index>,
         chunk_bytes: usize,
         entry_bytes: usize,
-    ) -> Result<Vec<Entry>, Fatal> {
+    ) -> Result<Option<Vec<Entry>>, Fatal> {
         let committed = self.first_index()..=self.raft.commit();
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for index in wanted.take_while(|index| committed.contains(index)) {
             let entry = match self.read_soon(index) {
                 Ok(Some(entry)) => entry,
+                Ok(None) if entries.is_empty() => return Ok(None),
                 Ok(None) | Err(LogError::Damaged(_)) => break,
                 Err(error) => return Err(error.into()),
             };
@@ -50,7 +51,7 @@ impl<'a, W: World> LogView<'a, W> {
                 break;
             }
         }
-        Ok(entries)
+        Ok(Some(entries))
     }
 
     /// The last timestamp at or shortly before entry `through`, with its index.

@@ -101,6 +101,10 @@ impl Node {
         }
     }
 
+    pub(super) fn pump_backup_entries<W: World>(&mut self, world: &W) -> Result<(), Fatal> {
+        self.backups.give_entries(&LogView::new(&self.raft, world))
+    }
+
     /// `RAFT.BACKUP NOW`.
     pub(super) fn on_back_up<W: World>(&mut self, world: &mut W, ticket: Ticket) {
         self.pump_backups(world);
@@ -143,7 +147,8 @@ impl Node {
                 drop(reply.send(self.backups.view_for_thread(view)));
             }
             BackupRequest::Entries(wanted, reply) => {
-                drop(reply.send(backups::entries(&LogView::new(&self.raft, world), wanted)?))
+                self.backups.on_entries_wanted(wanted, reply);
+                self.pump_backup_entries(world)?;
             }
             BackupRequest::Snapshot(wanted, reply) => {
                 if let Some(base) = self.base_for_replica(world, wanted)? {

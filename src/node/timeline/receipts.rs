@@ -50,7 +50,9 @@ impl ReceiptReader {
         }
         // The entries that were passed over may have begun a term.
         log.raft.term_at(self.passed).into_iter().for_each(|term| self.scanner.read(term, &[], &mut found));
-        for entry in log.read_committed(self.passed + 1..=commit, TURN_BYTES, ENTRY_BYTES)? {
+        for entry in
+            log.read_committed(self.passed + 1..=commit, TURN_BYTES, ENTRY_BYTES)?.unwrap_or_default()
+        {
             self.scanner.read(
                 entry.term,
                 if entry.kind == Kind::Normal { &entry.payload } else { &[] },

@@ -88,7 +88,7 @@ impl<W: World> Stream<'_, W> {
         if !has_users {
             return Ok(Chunk::Entries(Vec::new()));
         }
-        let entries = self.log.read_committed(from..=Index::MAX, CHUNK_BYTES, 0)?;
+        let entries = self.log.read_committed(from..=Index::MAX, CHUNK_BYTES, 0)?.unwrap_or_default();
         let bytes = |entry: Entry| match entry.kind {
             Kind::Membership => pings(entry.payload.len()),
             _ => entry.payload,

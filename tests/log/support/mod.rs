@@ -128,12 +128,16 @@ impl Harness {
                 return Ok(());
             }
             match &mut self.news {
-                News::Threads(news) => {
-                    news.recv_timeout(Duration::from_secs(120)).expect("news of the sync thread");
-                }
+                News::Threads(_) => self.wait_for_news(),
                 News::Inline(writer) => assert!(writer.run_once(), "there is something to do"),
             }
         }
+    }
+
+    /// Waits until a thread of the log calls `Notify`.
+    pub fn wait_for_news(&self) {
+        let News::Threads(news) = &self.news else { panic!("this log has no threads") };
+        news.recv_timeout(Duration::from_secs(120)).expect("news of a thread");
     }
 
     pub fn write(&mut self, request: WriteRequest) -> Result<(), LogError> {

@@ -44,7 +44,7 @@ impl Log {
         Ok((self.segment(location.segment), location))
     }
 
-    fn segment(&self, sequence: u32) -> &Arc<SegmentView> {
+    pub(super) fn segment(&self, sequence: u32) -> &Arc<SegmentView> {
         let first_segment = self.segments.first().expect("written entries have segments").sequence;
         let view = &self.segments[(sequence - first_segment) as usize];
         assert!(view.sequence == sequence, "segments are in order");

@@ -14,9 +14,9 @@
 //!   disk full waits for space.
 //!
 //! Threads: [`Log`] lives in the raft thread. It waits for the disk only to read an entry that is not cached, and
-//! [`Log::read_soon`] avoids even that for long entries. The sync thread owns the files, the helper thread prepares and
-//! recycles segments, and the scrubber checks old data. [`Log::open_inline`] starts no threads: [`InlineWriter`] does
-//! their work step by step.
+//! [`Log::read_soon`] bounds that wait. The sync thread owns the files, the helper thread prepares and recycles
+//! segments, and the scrubber checks old data. [`Log::open_inline`] starts no threads: [`InlineWriter`] does their work
+//! step by step.
 //!
 //! Imports go one way, which `tests/tidy.rs` checks: `writing -> reading -> format -> disk`. `entry`, `error`, `limits`
 //! and `stats` lie below these four folders. The other files lie above them and make up [`Log`]: start at `store.rs`.
@@ -33,6 +33,7 @@ mod limits;
 mod locate;
 mod locations;
 mod long_reads;
+mod read_ahead;
 mod read_files;
 mod reading;
 mod recovery;

@@ -16,6 +16,7 @@ use super::inline_writer::InlineWriter;
 use super::limits::{LOG_SEGMENT_MAX_BYTES, LOG_SEGMENT_MIN_BYTES, LONG_PAYLOAD_BYTES};
 use super::locate::Walked;
 use super::long_reads::LongReads;
+use super::read_ahead::ReadAhead;
 use super::read_files::ReadFiles;
 use super::recovery::{self, OpenedLog, Recovery};
 use super::scrub::{Scrub, ScrubControl};
@@ -48,8 +49,9 @@ pub struct Log {
     pub(super) files: Arc<ReadFiles>,
     pub(super) walked: Walked,
     spare: Arc<Spare>,
-    /// `None` for a log without threads.
+    /// Both are `None` for a log without threads.
     long_reads: Option<LongReads>,
+    read_ahead: Option<ReadAhead>,
     last_request: u64,
     /// Added to the ids of the caller's requests, see [`Log::restart_ids`].
     id_base: u64,
@@ -199,6 +201,7 @@ impl Log {
             recovery::open(&disk, directory, segment_bytes, (options.cache_bytes, exact_entries), mode)?;
         let files = Arc::new(ReadFiles::new(disk.clone()));
         let long_reads = threads.then(|| LongReads::new(files.clone(), notify.clone()));
+        let read_ahead = threads.then(|| ReadAhead::new(disk.clone(), notify.clone()));
         let holes = Arc::new(holes);
         let scrub = Arc::new(ScrubControl::default());
         let stats = Arc::new(Mutex::new(SyncStats::new(start.used_bytes.iter().sum())));
@@ -239,6 +242,7 @@ impl Log {
             walked: Walked::default(),
             spare,
             long_reads,
+            read_ahead,
             last_request: 0,
             id_base: 0,
             unstarted: false,
@@ -443,9 +447,20 @@ impl Log {
         }
     }
 
-    /// Like [`Log::read`], but returns `None` instead of waiting for a long entry that is not cached. The caller asks
-    /// again after the next `Notify`.
+    /// Like [`Log::read`], but returns `None` instead of waiting for a slow disk, or for a long entry that is not
+    /// cached. The caller asks again after the next `Notify`.
     pub fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
+        if let Some(entry) = self.table.cached_entry(index) {
+            return Ok(Some(entry));
+        }
+        match &self.read_ahead {
+            Some(ahead) if !ahead.has(self, index) => Ok(None),
+            _ => self.read_unless_long(index),
+        }
+    }
+
+    /// Like [`Log::read_soon`], but waits for a short entry however slow the disk is.
+    pub fn read_unless_long(&self, index: u64) -> Result<Option<Entry>, LogError> {
         if let Some(entry) = self.table.cached_entry(index) {
             return Ok(Some(entry));
         }

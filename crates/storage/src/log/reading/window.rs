@@ -13,7 +13,7 @@ use crate::log::disk::{FileHandle, BLOCK_BYTES};
 use crate::log::error::LogError;
 
 /// Fits into the cache of a core, and is large enough for a disk to stream.
-const WINDOW_BYTES: u64 = 256 << 10;
+pub(in crate::log) const WINDOW_BYTES: u64 = 256 << 10;
 /// A buffer that grew for one long record is given back when it is this much too large.
 const SPARE_BYTES: usize = 8 << 20;
 const BLOCK: u64 = BLOCK_BYTES as u64;
