@@ -3,7 +3,7 @@
 # The machine should have nothing else to do. A part that fails leaves its figures as they are.
 #   scripts/figures.sh            all parts, in some hours
 #   scripts/figures.sh PART ..    distance forwarding large witness groups vanish import log
-# `large` needs 19 GB of memory and 33 GB of disk, and `witness` 10 GB of memory and more of disk.
+# `large` needs 19 GB of memory and 33 GB of disk, and `witness` 4 and 15 GB.
 # REDISRAFT_SO names a module that is built already, such as that of the release's tarball.
 # BESIDE="0.3.0=FILE" adds a column to `forwarding`; FILE is a release build of that module.
 # LARGE_LOG=target/release-logs/large.log takes the figures for 8 GB from that run, which must be of this code.
@@ -64,7 +64,7 @@ witness() {
     rows sites::figures::next_write_after_a_kill | table
     rows sites::figures::writes_a_second | table
     {
-        MEGABYTES=10000 rows sites::figures::memory_and_disk | grep -v 'grows to [2-9]000 MB'
+        MEGABYTES=3000 rows sites::figures::memory_and_disk | sed '3,10d' # of ten sizes, the first and the last
         rows sites::figures::memory_with_a_long_log
     } | table
     machine
