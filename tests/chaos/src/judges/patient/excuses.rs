@@ -28,7 +28,7 @@ const LEADER_WAIT: Duration = Duration::from_millis(1_500);
 const GRACE: Duration = Duration::from_secs(10);
 /// How long before or after its cause a client may notice something.
 const SLACK: Duration = Duration::from_secs(1);
-/// A leader that steps down logs nothing until it stands for election, or hears of the next one.
+/// The chronicle ends a leadership only when the node stands for election, or hears of the next leader.
 const UNLOGGED: Duration = Duration::from_secs(3);
 /// A cluster that answers no write for so long counts as one without a leader.
 const LULL: Duration = Duration::from_millis(300);
