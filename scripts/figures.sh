@@ -50,12 +50,21 @@ forwarding() {
     ROUNDS=9 scripts/bench-distance.sh forwarding
 }
 
+# side_by_side OUTPUT OUTPUT: the tables of two runs of scripts/large.sh as one, and the machine before each.
+side_by_side() {
+    local last_table='/^| |/,/^$/p'
+    paste -d '' <(sed -n "$last_table" <<<"$1") <(sed -n "$last_table" <<<"$2" | sed 's/^|[^|]*|//')
+    sed -n 's/^\* Before:/* Before the first:/p' <<<"$1"
+    sed -n 's/^\* Before:/* Before the second:/p' <<<"$2"
+    echo
+}
+
 large() {
+    local small large
     use_redis_8
-    {
-        output scripts/large.sh 1000 180
-        if [ -n "${LARGE_LOG:-}" ]; then cat "$LARGE_LOG"; else output scripts/large.sh 8000 1800; fi
-    } | sed -n '/^| |/,/^\* After/{p; s/^\* After.*//p}'
+    small="$(output scripts/large.sh 1000 180)"
+    large="$(if [ -n "${LARGE_LOG:-}" ]; then cat "$LARGE_LOG"; else output scripts/large.sh 8000 1800; fi)"
+    side_by_side "$small" "$large"
     machine
 }
 
