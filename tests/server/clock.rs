@@ -2,13 +2,12 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use cluster::{holds_within, millis, seconds, serial, Cluster, Connection, Options};
+use cluster::{compile_library, holds_within, millis, seconds, serial, Cluster, Connection, Options};
 
 const LIMIT: Duration = seconds(180);
 const PATIENCE: Duration = seconds(60);
@@ -27,12 +26,8 @@ struct Clock {
 
 impl Clock {
     fn build(directory: &Path) -> Clock {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chaos/shim/faults.c");
-        let (library, control) = (directory.join("faults.so"), directory.join("control"));
-        let mut compiler = Command::new("cc");
-        compiler.args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
-        let output = compiler.output().expect("cc can be started");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let library = compile_library(directory, "faults", include_str!("../chaos/shim/faults.c"));
+        let control = directory.join("control");
         std::fs::write(&control, vec![0; CONTROL_BYTES as usize]).expect("a control file");
         Clock { library, control }
     }

@@ -2,8 +2,7 @@
 //! after `kill -9`, and every log stays intact.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -14,7 +13,10 @@ use nix::unistd::Pid;
 
 use cluster::damage::raftlog_tool;
 use cluster::load::{noise, Load};
-use cluster::{full_run, seconds, serial, wait_for, Client, Cluster, Info, Options, Server, Setup, PATIENCE};
+use cluster::{
+    compile_library, full_run, seconds, serial, wait_for, Client, Cluster, Info, Options, Server, Setup,
+    PATIENCE,
+};
 
 const LIMIT: Duration = seconds(900);
 /// For 30 crashes with a gigabyte of data.
@@ -80,18 +82,11 @@ int RedisModule_OnLoad(void **ctx, void **argv, int argc) {
 }
 "#;
 
-fn compile(directory: &Path) -> PathBuf {
-    let (source, library) = (directory.join("testing.c"), directory.join("testing.so"));
-    fs::write(&source, TESTING_MODULE).expect("written");
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-    assert!(compiled.expect("cc can be started").success());
-    library
-}
-
 /// Three nodes with much data, whose servers test their memory when they crash.
 fn start(home: &Path) -> Cluster {
+    let library = compile_library(home, "testing", TESTING_MODULE);
     // The server does not stop the thread of its allocator, which crashes if it wakes during the memory test.
-    let server_arguments = Some(format!("--jemalloc-bg-thread no --loadmodule {}", compile(home).display()));
+    let server_arguments = Some(format!("--jemalloc-bg-thread no --loadmodule {}", library.display()));
     // The memory test overwrites the thread's own `rseq` area. If the thread is preempted at that moment, the kernel ends
     // the process in the middle of its report, with or without the module.
     let environment = vec![("GLIBC_TUNABLES".to_owned(), "glibc.pthread.rseq=0".to_owned())];

@@ -2,19 +2,14 @@
 
 pub mod slices;
 
-use cluster::{millis, parse_info, seconds, serial, wait_for, Cluster, Options, Value, PATIENCE};
+use cluster::{
+    compile_library, millis, parse_info, seconds, serial, wait_for, Cluster, Options, Value, PATIENCE,
+};
 use std::path::PathBuf;
-use std::process::Command;
 
 /// The module whose command changes one server's dataset, past all others.
 pub fn stray_module(directory: &tempfile::TempDir) -> PathBuf {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/digest/stray.c");
-    let library = directory.path().join("stray.so");
-    let output =
-        Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(source).output();
-    let output = output.expect("cc can be started");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    library
+    compile_library(directory.path(), "stray", include_str!("../digest/stray.c"))
 }
 
 fn start(directory: &tempfile::TempDir) -> Cluster {

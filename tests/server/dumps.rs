@@ -10,8 +10,8 @@ use nix::sys::signal::{kill, Signal};
 use nix::unistd::Pid;
 
 use cluster::{
-    can_mount, millis, require, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup,
-    PATIENCE,
+    can_mount, compile_library, millis, require, seconds, serial, wait_for, Cluster, Connection, Options,
+    Server, Setup, PATIENCE,
 };
 
 const LIMIT: Duration = seconds(300);
@@ -123,10 +123,7 @@ int RedisModule_OnLoad(void **ctx, void **argv, int argc) {
 fn a_child_of_another_module_holds_neither_the_links_nor_the_log_of_its_server() {
     let _serial = serial(LIMIT);
     let home = tempfile::tempdir().expect("a directory");
-    let (source, library) = (home.path().join("forking.c"), home.path().join("forking.so"));
-    std::fs::write(&source, FORKING_MODULE).expect("written");
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-    assert!(compiled.expect("cc can be started").success());
+    let library = compile_library(home.path(), "forking", FORKING_MODULE);
     let server_arguments = Some("--enable-module-command yes".to_string());
     let mut cluster = Cluster::start_with(&Options { server_arguments, ..Options::default() });
     cluster.calm();

@@ -2,11 +2,12 @@
 
 use crate::sites::start_with_witness;
 use crate::upgrade::released_module;
-use cluster::{holds_within, millis, seconds, serial, wait_for, Cluster, Options, CALM, PATIENCE};
+use cluster::{
+    compile_library, holds_within, millis, seconds, serial, wait_for, Cluster, Options, CALM, PATIENCE,
+};
 use nix::sys::signal::{kill, Signal};
 use nix::unistd::Pid;
 use std::path::Path;
-use std::process::Command;
 
 /// Gives a server the page tables of 20 GB, and stops all its threads for 2.5 s in each fork. Its handler is registered
 /// before the module's, so it runs after it.
@@ -38,10 +39,7 @@ __attribute__((constructor)) static void begin(void) {
 "#;
 
 fn with_slow_forks(home: &Path, arguments: &[&str]) -> Options {
-    let (source, library) = (home.join("forks.c"), home.join("forks.so"));
-    std::fs::write(&source, SLOW_FORKS).expect("written");
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-    assert!(compiled.expect("cc can be started").success());
+    let library = compile_library(home, "forks", SLOW_FORKS);
     Options {
         environment: vec![("LD_PRELOAD".into(), library.display().to_string())],
         module_arguments: arguments.iter().map(|argument| argument.to_string()).collect(),

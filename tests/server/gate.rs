@@ -1,11 +1,10 @@
 //! The gate hides uncommitted effects from clients, and the filter keeps the module's internal commands from them.
 
 use std::path::Path;
-use std::process::Command;
 use std::thread::sleep;
 use std::time::Instant;
 
-use cluster::{millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{compile_library, millis, parse_info, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 /// Bytes of the replication stream so far.
@@ -254,12 +253,7 @@ fn others_are_told_at_once_that_a_script_is_slow() {
 
 /// A module whose commands block their client; see its source.
 fn slow_module(directory: &Path) -> String {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/effects/blocking.c");
-    let library = directory.join("slow.so");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-O1", "-shared", "-fPIC", "-pthread", "-o"]).arg(&library).arg(source);
-    let output = compiler.output().expect("cc can be started");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let library = compile_library(directory, "slow", include_str!("../effects/blocking.c"));
     format!("--loadmodule {}", library.display())
 }
 

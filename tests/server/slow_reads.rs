@@ -1,9 +1,8 @@
 //! A disk that is slow to deliver old entries delays those who need them, and nobody else.
 
-use cluster::{millis, seconds, serial, wait_for, Cluster, Options, PATIENCE};
+use cluster::{compile_library, millis, seconds, serial, wait_for, Cluster, Options, PATIENCE};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 
 /// A read of a segment waits while the file `SEGMENT_DIRECTORY.hold` exists, and makes `SEGMENT_DIRECTORY.held`.
@@ -40,11 +39,7 @@ ssize_t pread64(int file, void *bytes, size_t length, off64_t offset) {
 const ELECTION_TIMEOUT_MS: u64 = 1500;
 
 fn start(home: &Path) -> Cluster {
-    let (source, library) = (home.join("reads.c"), home.join("reads.so"));
-    fs::write(&source, HELD_READS).expect("written");
-    let compiled =
-        Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).arg("-ldl").status();
-    assert!(compiled.expect("cc can be started").success());
+    let library = compile_library(home, "reads", HELD_READS);
     let timeout = format!("election-timeout={ELECTION_TIMEOUT_MS}");
     Cluster::start_with(&Options {
         environment: vec![("LD_PRELOAD".into(), library.display().to_string())],

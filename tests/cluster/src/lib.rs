@@ -33,7 +33,8 @@ pub mod strict;
 mod watchdog;
 mod wire;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub use client::{Client, Failure};
@@ -94,6 +95,20 @@ pub fn slow_script(time: Duration, then: &str) -> String {
          local system, user = redis.call('INFO', 'cpu'):match('sys:([%d.]+).-user:([%d.]+)') return system + user end end \
          local stop = clock() + {seconds} while clock() < stop do for _ = 1, 1e4 do end end {then}"
     )
+}
+
+/// Compiles the C source of a module, or of a library to preload, into `directory`.
+///
+/// # Panics
+/// When there is no C compiler, or it refuses.
+pub fn compile_library(directory: &Path, name: &str, source: &str) -> PathBuf {
+    let [file, library] = ["c", "so"].map(|extension| directory.join(name).with_extension(extension));
+    std::fs::write(&file, source).expect("the source can be written");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-pthread", "-o"]).arg(&library).arg(file).arg("-ldl");
+    let output = compiler.output().expect("cc can be started");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    library
 }
 
 /// Whether the leader runs commands itself. Redis 7.0 does not tell a filter who sends a command: there the module executes it.
