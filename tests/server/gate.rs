@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Instant;
 
-use cluster::{compile_library, millis, parse_info, seconds, serial, slow_script, wait_for};
+use cluster::{compile_library, encode, millis, parse_info, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 /// Bytes of the replication stream so far.
@@ -247,6 +247,35 @@ fn others_are_told_at_once_that_a_script_is_slow() {
             let reply = early.or_else(|_| slow.receive()).expect("a reply");
             assert_eq!(reply.text(), "7");
             is_busy
+        });
+    }
+}
+
+/// Natively, and where the module runs the script. Each sleep fills one turn of the server's loop: in the first the link
+/// connects, in the second it is accepted, in the third it logs in. So the script begins before its `PSYNC`.
+#[test]
+fn a_capture_link_that_meets_a_slow_script_is_opened_behind_it() {
+    let _serial = serial(seconds(120));
+    let (script, turn) = (slow_script(millis(300), "return 7"), vec!["DEBUG", "SLEEP", "0.1"]);
+    for command in [vec!["EVAL", &script, "0"], vec!["RAFT.DEBUG", "EXEC", "EVAL_RO", &script, "0"]] {
+        wait_for("a PSYNC that comes while the script runs", seconds(40), || {
+            let mut cluster = Cluster::start(1);
+            let leader = cluster.leader();
+            let mut connection = cluster.connect(leader);
+            assert!(connection.run("CONFIG SET busy-reply-threshold 10").is_ok());
+            assert!(connection.run("SET k v").is_ok());
+            let first = [encode(&["CLIENT", "KILL", "TYPE", "replica"]), encode(&turn)];
+            connection.send_raw(&first.concat()).expect("sent");
+            for (pause_ms, next) in [(50, &turn), (100, &turn), (100, &command)] {
+                sleep(millis(pause_ms));
+                connection.send(next).expect("sent");
+            }
+            let replies = [(); 5].map(|()| connection.receive().expect("the connection goes on").text());
+            assert_eq!(replies, ["1", "OK", "OK", "OK", "7"], "{}", command[0]);
+            assert!(connection.run("SET k w").is_ok());
+            assert_eq!(cluster.number(leader, "raft_full_rollbacks"), 0);
+            parse_info(&connection.run("INFO commandstats").text())["cmdstat_psync"]
+                .contains("rejected_calls=1,")
         });
     }
 }

@@ -105,7 +105,7 @@ pub fn run(command: &mut Filtered) {
         return filter.seen.set((command.identity(), true));
     }
     let count = command.count();
-    if count == 4 && name.eq_ignore_ascii_case(b"RAFT.PSYNC") {
+    if is_capture_psync(name, count) {
         return capture_psync(&module.capture_secret, command);
     }
     lone_multi::goes_on(&state.clients, || command.sender_id(), name);
@@ -329,6 +329,11 @@ fn ignore(command: &mut Filtered) {
     command.replace(0, &OwnedStr::new("PING"));
 }
 
+#[inline(always)]
+fn is_capture_psync(name: &[u8], count: usize) -> bool {
+    count == 4 && name.eq_ignore_ascii_case(b"RAFT.PSYNC")
+}
+
 fn capture_psync(secret: &[u8], command: &mut Filtered) {
     if command.word(1) == Some(secret) {
         command.check_sender();
@@ -386,6 +391,10 @@ fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
     let name = command.word(0).unwrap_or_default();
     if refuses_guest(module.serving, command) || logins::refuse_or_note(module.serving, command, name) {
         return;
+    }
+    // The server answers `PSYNC` with `-BUSY`, after which the link tries again. An unknown name would end the leadership.
+    if is_capture_psync(name, command.count()) {
+        return capture_psync(&module.capture_secret, command);
     }
     let (state, known) = (module.serving, module.serving.look_up(&command.words()));
     state.tracking.trackers.borrow_mut().arrives(client.id(), name, || false);
