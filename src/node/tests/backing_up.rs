@@ -101,6 +101,24 @@ fn a_backup_disk_that_hangs_is_reported_and_nobody_waits_for_it() {
 }
 
 #[test]
+fn a_log_that_hangs_is_not_taken_for_the_disk_of_the_backups() {
+    let mut leader = leader_with_backups();
+    leader.commit("old", 1);
+    leader.world.reads_slowly = true;
+    leader.pass(120);
+    assert!(leader.told_of_backups().unwrap().failure.starts_with("the disk of raft.backup-dir"));
+    let (reply, _replies) = channel();
+    leader.node.on_backup_request(&mut leader.world, BackupRequest::Entries(3..=3, reply)).unwrap();
+    leader.pass(119);
+    assert_eq!(leader.told_of_backups().unwrap().failure, "");
+    leader.pass(1);
+    assert!(leader.told_of_backups().unwrap().failure.starts_with("the disk of the log has not answered"));
+    leader.world.reads_slowly = false;
+    leader.pass(2);
+    assert_eq!(leader.told_of_backups().unwrap().failure, "");
+}
+
+#[test]
 fn a_request_is_answered_by_its_own_backup_or_before_the_role_changes() {
     let mut leader = leader_with_backups();
     leader.node.on_back_up(&mut leader.world, 77);

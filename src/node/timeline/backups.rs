@@ -24,12 +24,14 @@ const MOST_RESERVED_FOR_LOG: u64 = 1 << 30;
 /// The backup thread hangs if it gives no sign of life for this long.
 const SILENCE_US: u64 = 60_000_000;
 const HANGS: &str = "the disk of raft.backup-dir has not answered for a minute";
+const LOG_HANGS: &str = "the disk of the log has not answered for a minute";
 
 #[derive(Default)]
 pub(crate) struct Backups {
     /// The `raft.backup-dir` that the rest is about.
     directory: String,
     report: Report,
+    /// When the backup thread last gave a sign of life, or was given the entries that it waited for.
     heard_us: u64,
     /// The requests of `RAFT.BACKUP NOW`, in order.
     waiting: Vec<Ticket>,
@@ -99,7 +101,8 @@ impl Backups {
             return effects;
         }
         let hangs = now_us - self.heard_us >= SILENCE_US;
-        let failure = if hangs { HANGS } else { &self.report.failure };
+        let hang = if self.wanted.is_some() { LOG_HANGS } else { HANGS };
+        let failure = if hangs { hang } else { &self.report.failure };
         if self.facts.failure != failure {
             match failure {
                 "" => log::info!("backups work again"),
@@ -112,7 +115,7 @@ impl Backups {
         self.facts.last_time = self.report.last_time;
         self.facts.is_busy = self.report.is_busy && !hangs;
         if hangs && !self.waiting.is_empty() {
-            effects.extend(self.refuse_all(HANGS));
+            effects.extend(self.refuse_all(hang));
         }
         effects
     }
@@ -189,8 +192,13 @@ impl Backups {
         }
     }
 
-    pub(super) fn on_entries_wanted(&mut self, wanted: RangeInclusive<Index>, reply: Sender<Vec<Entry>>) {
-        self.wanted = Some((wanted, reply));
+    pub(super) fn on_entries_wanted(
+        &mut self,
+        wanted: RangeInclusive<Index>,
+        reply: Sender<Vec<Entry>>,
+        now_us: u64,
+    ) {
+        (self.wanted, self.heard_us) = (Some((wanted, reply)), now_us);
     }
 
     /// Gives the backup thread the next entries, once the first one has been read (K4). It takes an empty reply for the
@@ -199,7 +207,7 @@ impl Backups {
         let Some((wanted, reply)) = &self.wanted else { return Ok(()) };
         if let Some(entries) = log.read_committed(wanted.clone(), CHUNK_BYTES, ENTRY_BYTES)? {
             drop(reply.send(entries));
-            self.wanted = None;
+            (self.wanted, self.heard_us) = (None, log.now_us());
         }
         Ok(())
     }

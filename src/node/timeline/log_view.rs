@@ -19,6 +19,10 @@ impl<'a, W: World> LogView<'a, W> {
         LogView { raft, world }
     }
 
+    pub fn now_us(&self) -> u64 {
+        self.world.now_us()
+    }
+
     pub fn first_index(&self) -> Index {
         self.raft.base().index + 1
     }

@@ -147,7 +147,7 @@ impl Node {
                 drop(reply.send(self.backups.view_for_thread(view)));
             }
             BackupRequest::Entries(wanted, reply) => {
-                self.backups.on_entries_wanted(wanted, reply);
+                self.backups.on_entries_wanted(wanted, reply, world.now_us());
                 self.pump_backup_entries(world)?;
             }
             BackupRequest::Snapshot(wanted, reply) => {
