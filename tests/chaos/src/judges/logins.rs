@@ -18,8 +18,10 @@ pub const KEY: &str = "of-a-revoked-login";
 const PERIOD: Duration = Duration::from_millis(400);
 const STEP: Duration = Duration::from_millis(10);
 const PATIENCE: Duration = Duration::from_millis(200);
-/// The oldest revoked logins are those of the nodes' files, and the newest those of a node that lags.
-const OLDEST_AND_NEWEST: usize = 2;
+/// A node's files have no password or the first one.
+const OF_FILES: usize = 2;
+/// A node that lags has some of the logins that were revoked last.
+const NEWEST: usize = 2;
 /// The most connections that are held in one round.
 const MAX_HELD: usize = 300;
 
@@ -57,11 +59,7 @@ pub fn start(roster: Roster) -> Worker<Intrusions> {
 impl Intrusions {
     /// Tries the logins that are revoked by now at one node. Returns whether it takes connections.
     pub fn visit(&mut self, roster: &Roster, port: u16) -> bool {
-        let mut logins = roster.revoked();
-        if logins.len() > 2 * OLDEST_AND_NEWEST {
-            logins.drain(OLDEST_AND_NEWEST..logins.len() - OLDEST_AND_NEWEST);
-        }
-        for login in logins {
+        for login in worth_trying(roster.revoked()) {
             for command in FIRST_COMMANDS {
                 let Some(mut connection) = roster.open(port, PATIENCE) else { return false };
                 // Release 0.3.0 keeps such logins. The release is noted before the process that has answered starts.
@@ -103,6 +101,13 @@ impl Intrusions {
     }
 }
 
+/// The oldest revoked logins of `default`, which are those of the nodes' files, and the newest of any user.
+fn worth_trying(mut revoked: Vec<Login>) -> Vec<Login> {
+    let newest = revoked.split_off(revoked.len().saturating_sub(NEWEST));
+    let is_of_default = |login: &Login| login.as_ref().is_none_or(|(user, _)| user == "default");
+    revoked.into_iter().filter(is_of_default).take(OF_FILES).chain(newest).collect()
+}
+
 /// Returns whether the node accepts the login, or `None` if it does not answer.
 fn log_in(connection: &mut Connection, login: &Login) -> Option<bool> {
     Some(match login {
@@ -125,5 +130,19 @@ impl Intrusion {
             Ok(reply @ Value::Error(_)) => reply.is_error("NOAUTH").then_some(Ok(())),
             Ok(reply) => Some(Err(format!("was served with {reply}"))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_of_the_files_is_tried_however_many_users_were_revoked_around_it() {
+        let of = |user: &str, password: &str| Some((user.to_owned(), password.to_owned()));
+        let (first, second) = (of("default", "first"), of("default", "second"));
+        let revoked = vec![None, of("a", "x"), first.clone(), second, of("b", "x"), of("c", "x")];
+        assert_eq!(worth_trying(revoked), [None, first, of("b", "x"), of("c", "x")]);
+        assert_eq!(worth_trying(vec![None]), [None]);
     }
 }
