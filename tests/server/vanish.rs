@@ -104,7 +104,7 @@ impl Group {
 
     /// What is shown of `node` by `observer`: in `INFO raft`, `CLUSTER NODES`, `SHARDS` and `SLOTS`.
     fn is_shown_as_failed(&self, observer: usize, node: usize) -> [bool; 4] {
-        let port = self.servers[node].port().to_string();
+        let port = self.servers[node].port();
         let address = self.servers[node].address().to_string();
         let line_of = |text: String, part: &str| {
             text.lines().find(|line| line.contains(part)).unwrap_or_default().to_owned()
@@ -115,11 +115,14 @@ impl Group {
         let shard =
             shards.split("id ").find(|shard| shard.contains(&format!("port {port} "))).unwrap_or_default();
         let slots = self.ask(observer, "CLUSTER SLOTS");
+        // A range begins with its first and its last slot, and either may equal a port.
+        let has_node =
+            |range: &Value| range.array()[2..].iter().any(|it| it.array()[1].integer() == i64::from(port));
         [
             info.contains("failed=yes"),
             nodes.contains("fail") && nodes.contains("disconnected"),
             shard.contains("health fail"),
-            matches!(slots, Value::Array(_)) && !slots.text().contains(&port),
+            matches!(&slots, Value::Array(ranges) if !ranges.iter().any(has_node)),
         ]
     }
 }
@@ -134,6 +137,9 @@ fn who_vanishes_is_succeeded_and_shown_as_failed_by_everybody() {
                 let leader = group.wait_leader_of(&[0, 1, 2]);
                 let gone = if vanishes_as_leader { leader } else { (leader + 1) % 3 };
                 let left: Vec<usize> = (0..3).filter(|node| *node != gone).collect();
+                wait_for("a node that is shown as healthy", seconds(30), || {
+                    left.iter().all(|observer| group.is_shown_as_failed(*observer, gone) == [false; 4])
+                });
                 group.vanish(gone, fault);
                 wait_for("a leader of those that are left", seconds(30), || group.leader_of(&left).is_some());
                 for observer in &left {
