@@ -3,7 +3,7 @@
 use super::nodes::{copy, files, Nodes, GATEWAY, LOGS, SOURCE, TARGET, WITNESS};
 use super::tap::address;
 use super::{recordings, RELEASES, SINCE_0_4};
-use cluster::{seconds, serial, wait_for, Value, PATIENCE};
+use cluster::{parse_info, seconds, serial, wait_for, Value, PATIENCE};
 use redisraft::model::receipts::Logged;
 use redisraft::model::tap::{Heard, News};
 use std::path::{Path, PathBuf};
@@ -112,16 +112,30 @@ fn forward(nodes: &mut Nodes) {
     nodes.kill(GATEWAY);
 }
 
+/// Asks as a gateway does: an answer may end before an entry that is still being read, and the next question begins there.
+fn tap_whole_log(nodes: &Nodes, origin: u64) -> (Vec<Heard>, Vec<Logged>) {
+    let committed: u64 =
+        parse_info(&nodes.order(SOURCE, "INFO raft").text())["raft_commit_index"].parse().unwrap();
+    let (mut next, mut heard, mut logged) = (1, Vec::new(), Vec::new());
+    wait_for("news of all committed entries", PATIENCE, || {
+        let question = format!("RAFT.TAP {origin} {next} 0 0 2 0 60000000");
+        let Value::Bulk(answer) = nodes.order(SOURCE, &question) else { panic!("no bulk string") };
+        let news = News::decode(&answer).unwrap();
+        heard.extend(news.heard);
+        logged.extend(news.logged);
+        next = news.next;
+        next > committed
+    });
+    (heard, logged)
+}
+
 /// A gateway is told what the remarks and spellings in the recorded log mean, and a reader of the changes sees neither.
 fn assert_remarks(nodes: &Nodes, recording: &Path) {
     let log = std::fs::read(recording.join("raftlog/0000000001.log")).unwrap();
     let log = String::from_utf8_lossy(&log);
     let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
     let origin = u64::from_str_radix(origin, 16).unwrap();
-    let Value::Bulk(answer) = nodes.order(SOURCE, &format!("RAFT.TAP {origin} 1 0 0 2 0 60000000")) else {
-        panic!("no bulk string")
-    };
-    let News { heard, logged, .. } = News::decode(&answer).unwrap();
+    let (heard, logged) = tap_whole_log(nodes, origin);
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
         Logged::Receipt(it) => (it.is_last, it.begun, it.offset, &it.output[..]),
         other => panic!("{other:?}"),
