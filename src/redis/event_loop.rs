@@ -187,6 +187,10 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     // The server reads its users after it has loaded its modules, and before it serves any client.
     if !state.has_begun.replace(true) {
         acl::grant(ctx);
+        if serving.gateway.is_some() {
+            // Some settings act on the server's threads, which do not exist while it loads its modules.
+            server_settings::take_over(ctx);
+        }
         config_file::all_settings_are_known();
         protected_mode::warn_if_protected(ctx, &state.address);
     }

@@ -309,7 +309,6 @@ fn start(
     tls::note_for_clients(ctx);
     if gateway.is_some() {
         serving.roles.stand_by();
-        server_settings::take_over(ctx);
     } else {
         start_helpers(ctx, state, &setup, replica_listeners)?;
     }

@@ -10,7 +10,7 @@ use cluster::{
 /// On a loaded machine an election may take longer than clients wait by default.
 const FORWARDING: [&str; 3] = ["follower-proxy=yes", "share-config=yes", "leader-wait-ms=30000"];
 
-fn forwarding(options: Options) -> Cluster {
+pub fn forwarding(options: Options) -> Cluster {
     let arguments = options.module_arguments.iter().cloned().chain(FORWARDING.map(String::from));
     let cluster = Cluster::start_with(&Options { module_arguments: arguments.collect(), ..options });
     let is_shared = |node| cluster.field(node, "raft_config_shared") == "yes";
@@ -18,19 +18,19 @@ fn forwarding(options: Options) -> Cluster {
     cluster
 }
 
-fn setup(seeds: &[u16]) -> Setup {
+pub fn setup(seeds: &[u16]) -> Setup {
     let seeds: Vec<_> = seeds.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let module = Some(vec!["gateway=yes".into(), format!("seeds={}", seeds.join(","))]);
     Setup { module, ..Setup::with_module() }
 }
 
-fn ready(setup: Setup) -> Server {
+pub fn ready(setup: Setup) -> Server {
     let gateway = Server::start(setup);
     wait_health(&gateway, "ready");
     gateway
 }
 
-fn wait_health(gateway: &Server, part: &str) {
+pub fn wait_health(gateway: &Server, part: &str) {
     let health = || gateway.connect().call(&["RAFT.HEALTH"]).map(|it| it.text()).unwrap_or_default();
     assert!(holds_within(PATIENCE, || health().contains(part)), "{} instead of {part}", health());
 }

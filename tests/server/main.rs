@@ -31,6 +31,7 @@ mod forks;
 mod forwarding;
 mod gate;
 mod gateway;
+mod gateway_settings;
 mod groups;
 mod harness;
 mod import;
