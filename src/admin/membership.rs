@@ -1,7 +1,7 @@
 //! Reads the arguments of `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use crate::limits::CLUSTER_ID_BYTES;
-use crate::model::address::{Addresses, HostPort};
+use crate::model::address::{without_password, AddressError, Addresses, HostPort};
 use crate::model::bridge::{AdminRequest, Ticket, ToNode, ToRaft, ToRuntime};
 use crate::model::errors::moved;
 use crate::model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
@@ -71,10 +71,14 @@ impl Join {
     pub fn parse(mut words: &[String]) -> Result<Join, Refusal> {
         let force = take_last(&mut words, 0, "force");
         for address in words {
-            HostPort::parse(address).map_err(|error| format!("'{address}' is not an address: {error}"))?;
+            HostPort::parse(address).map_err(|error| no_address(address, error))?;
         }
         (!words.is_empty()).then(|| Join { addresses: words.to_vec(), force }).ok_or(Refusal::Arity)
     }
+}
+
+fn no_address(text: &str, error: AddressError) -> String {
+    format!("'{}' is not an address: {error}", without_password(text))
 }
 
 /// What a joiner is checked against.
@@ -147,13 +151,11 @@ pub fn for_leader(status: &Status, node: &str) -> Result<u64, String> {
 
 fn parse_node(id: &str, address: &str, peer: Option<String>) -> Result<(u64, Addresses), String> {
     let id = parse_id(id)?;
-    let parsed = HostPort::parse_announced(address)
-        .map_err(|error| format!("'{address}' is not an address: {error}"))?;
+    let parsed = HostPort::parse_announced(address).map_err(|error| no_address(address, error))?;
     let peer_address = match peer {
         None => default_peer_address(&parsed)?,
         Some(peer) => {
-            HostPort::parse_announced(&peer)
-                .map_err(|error| format!("'{peer}' is not an address: {error}"))?;
+            HostPort::parse_announced(&peer).map_err(|error| no_address(&peer, error))?;
             peer
         }
     };

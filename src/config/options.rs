@@ -1,5 +1,6 @@
 //! The arguments of `loadmodule`: `key=value`, `raft-key=value`, `key value`, `--raft.key value`, in any case.
 
+use crate::model::address::without_password;
 use crate::model::settings::{Kind, Setting, SettingsError, Syntax, Value, COMMENT, FOREIGN, SETTINGS};
 use crate::text::shortened;
 use std::fmt;
@@ -132,10 +133,10 @@ fn find(key: &str) -> Result<Found, OptionError> {
     let name = lower.strip_prefix("--").unwrap_or(&lower);
     let name = name.strip_prefix("raft-").or_else(|| name.strip_prefix("raft.")).unwrap_or(name);
     let foreign = || FOREIGN.iter().find(|foreign| **foreign == name).map(|name| Found::Foreign(name));
-    Setting::find(name)
-        .map(Found::Setting)
-        .or_else(foreign)
-        .ok_or_else(|| OptionError::Unknown { name: shortened(key), similar: most_similar(name) })
+    Setting::find(name).map(Found::Setting).or_else(foreign).ok_or_else(|| OptionError::Unknown {
+        name: shortened(&without_password(key)),
+        similar: most_similar(name),
+    })
 }
 
 /// Checks the name of a server setting that begins with `raft.`. Returns a message for the operator if it is unknown.

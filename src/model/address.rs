@@ -50,6 +50,8 @@ pub enum AddressError {
     EveryAddress,
     #[error("the system reads a number with a leading zero as octal, which gives another host: leave the zeros out")]
     Octal,
+    #[error("this is a URL or has a login: give only host:port, and the login as raft.cluster-user and raft.cluster-password")]
+    Url,
 }
 
 /// Longest host name (RFC 1035, 2.3.4).
@@ -58,6 +60,9 @@ const MAX_HOST_BYTES: usize = 253;
 impl<'a> HostPort<'a> {
     /// Reads `host:port` or `[ipv6]:port`.
     pub fn parse(text: &'a str) -> Result<Self, AddressError> {
+        if text.contains("://") {
+            return Err(AddressError::Url);
+        }
         let (host, port) = text.rsplit_once(':').ok_or(AddressError::NoPort)?;
         let host = match host.strip_prefix('[') {
             Some(rest) => {
@@ -115,6 +120,22 @@ pub fn list(text: &str) -> Vec<String> {
     split(text).map(str::to_ascii_lowercase).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// Makes a wrong address fit for an error. It may be a client library's URL or connection string, or a piece of one.
+pub fn without_password(text: &str) -> String {
+    const OPTION: &str = "password=";
+    let (text, end) = match text.to_ascii_lowercase().find(OPTION) {
+        Some(at) => (&text[..at + OPTION.len()], "(hidden)"),
+        None => (text, ""),
+    };
+    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+    match rest.rsplit_once('@') {
+        Some((_, host)) => format!("{scheme}(hidden)@{host}{end}"),
+        // A comma or a blank in the password may have cut the host off.
+        None if !scheme.is_empty() => format!("{scheme}(hidden)"),
+        None => format!("{text}{end}"),
+    }
+}
+
 /// The resolver reads `192.168.001.010` as 192.168.1.8. Either reading of a loopback address is this machine.
 fn is_read_as_octal(host: &str) -> bool {
     let differs = |part: &str| part.starts_with('0') && part.parse().is_ok_and(|number: u32| number >= 8);
@@ -130,6 +151,20 @@ fn is_host_name(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn passwords_of_urls_and_connection_strings_are_hidden() {
+        for (text, shown) in [
+            ("redis://app:p@ss/word@db:6379/0", "redis://(hidden)@db:6379/0"),
+            ("rediss://:half", "rediss://(hidden)"),
+            ("redis://db:6379?password=p@ss", "redis://(hidden)"),
+            ("app:secret@db:6379", "(hidden)@db:6379"),
+            ("db:6380,Password=secret,ssl=True", "db:6380,Password=(hidden)"),
+            ("db;6379", "db;6379"),
+        ] {
+            assert_eq!(without_password(text), shown);
+        }
+    }
 
     #[test]
     fn addresses_are_split_and_put_together_again() {

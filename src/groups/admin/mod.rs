@@ -9,7 +9,7 @@ pub use lists::{describe, List};
 pub use run::run;
 pub use survey::{Found, Survey};
 
-use crate::model::address::HostPort;
+use crate::model::address::{without_password, HostPort};
 use crate::server::slots::{check_name, Slots};
 use crate::text::echo;
 use std::collections::BTreeMap;
@@ -72,7 +72,9 @@ impl Arguments<'_> {
     fn addresses(&self) -> Result<Vec<String>, String> {
         let address = |item| match HostPort::parse(&String::from_utf8_lossy(item)) {
             Ok(address) => Ok(address.to_string()),
-            Err(error) => Err(format!("'{}': {error}", echo(item))),
+            Err(error) => {
+                Err(format!("'{}': {error}", echo(without_password(&String::from_utf8_lossy(item)))))
+            }
         };
         self.items().map(address).collect()
     }

@@ -81,6 +81,10 @@ impl Syntax {
             Syntax::OptionalAddress | Syntax::OptionalAnnounced if text.is_empty() => true,
             Syntax::OptionalAddress => return check_address(text, HostPort::parse),
             Syntax::OptionalAnnounced => return check_address(text, HostPort::parse_announced),
+            // A comma in the password would leave a piece that looks harmless.
+            Syntax::Addresses if text.contains('@') => {
+                return Err((text, Some(AddressError::Url.to_string())))
+            }
             Syntax::Addresses => {
                 address::split(text).try_for_each(|one| check_address(one, HostPort::parse_announced))?;
                 match address::list(text).len() {
@@ -226,10 +230,11 @@ impl Setting {
     }
 
     fn invalid(&self, text: &str, cause: Option<String>) -> SettingsError {
+        let shown = format!("'{}'", shortened(&address::without_password(text)));
         let (value, cause) = match before_comment(text) {
             _ if self.hidden => ("(hidden)".to_owned(), None),
-            Some(_) => (format!("'{}'", shortened(text)), Some(COMMENT.to_owned())),
-            None => (format!("'{}'", shortened(text)), cause),
+            Some(_) => (shown, Some(COMMENT.to_owned())),
+            None => (shown, cause),
         };
         SettingsError::Invalid { name: self.name, value, cause, expected: self.expected() }
     }

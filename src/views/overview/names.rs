@@ -1,6 +1,6 @@
 //! The ways in which an administrator names a member.
 
-use crate::model::address::HostPort;
+use crate::model::address::{without_password, HostPort};
 use crate::model::status::{MemberStatus, NodeId, Status};
 use crate::model::topology::{endpoint, node_name};
 use crate::text::echo;
@@ -46,7 +46,7 @@ impl Name {
             plain.rsplit_once(':').map(|(host, port)| format!("[{host}]:{port}")).unwrap_or_default();
         match HostPort::parse(plain).or_else(|error| HostPort::parse(&bracketed).map_err(|_| error)) {
             Ok(HostPort { host, port }) => Ok(Name::Address { host: host.to_owned(), port }),
-            Err(error) => Err(format!("'{}' is not an address: {error}", echo(word.as_bytes()))),
+            Err(error) => Err(format!("'{}' is not an address: {error}", echo(without_password(word)))),
         }
     }
 
