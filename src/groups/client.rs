@@ -4,7 +4,7 @@ use super::call::{bulks, error_of, text, CallResult, To, Words};
 use super::step::{slices, Step, Word};
 use super::steps::recipient;
 use super::workers::GroupWorkers;
-use crate::link::client::{moved_to, CallError, Cause, Client, ErrorCode, Outlook};
+use crate::link::client::{explain_login, moved_to, CallError, Cause, Client, ErrorCode, Outlook};
 use crate::link::client::{LeaderClient, Login, Route, Timeouts, Transport};
 use std::time::Duration;
 
@@ -125,7 +125,8 @@ impl Route for GroupRoute {
         if self.to == To::Own {
             call(&[b"RAFT.CAPTURE", self.workers.capture_secret.as_bytes()])?;
         } else if let Some((user, password)) = (self.workers.settings)().credentials()? {
-            call(&[b"AUTH", user.as_bytes(), password.as_bytes()])?;
+            call(&[b"AUTH", user.as_bytes(), password.as_bytes()])
+                .map_err(|error| explain_login(&node.address, error))?;
         }
         call(&command(&node.recipient, &Step::Hello.encode())).map(drop)
     }

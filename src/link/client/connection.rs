@@ -9,6 +9,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+/// An open connection keeps no larger buffer after a long reply.
+const KEPT_INPUT_BYTES: usize = 1 << 20;
+
 pub struct Connection {
     stream: BlockingStream,
     address: String,
@@ -37,6 +40,7 @@ impl Transport for Connection {
             _ => parse_long_reply(input),
         };
         loop {
+            let period = period.min(timeout.saturating_sub(since.elapsed()));
             (self.deadline, self.timeout) = (Instant::now() + period, since.elapsed() + period);
             match self.read_by(&mut parse) {
                 Err(error) if error.cause == Cause::Timeout && since.elapsed() < timeout && is_wanted() => {}
@@ -116,6 +120,7 @@ impl Connection {
             let no_resp = |error| protocol_error(format!("{} does not speak RESP: {error}", self.address));
             if let Some((reply, length)) = parse(&self.input).map_err(no_resp)? {
                 self.input.drain(..length);
+                self.input.shrink_to(KEPT_INPUT_BYTES);
                 return Ok(reply);
             }
             let left = self.left()?;

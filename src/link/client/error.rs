@@ -68,6 +68,8 @@ pub enum ErrorCode {
     History,
     /// The server has `maxclients` connections.
     Full,
+    /// The port is one of a node's own, and not that of its server.
+    WrongPort,
     UnknownCommand,
     UnknownSubcommand,
     WrongArity,
@@ -84,6 +86,10 @@ const ERR_TEXTS: [(&str, ErrorCode); 4] = [
     ("wrong number", ErrorCode::WrongArity),
 ];
 
+/// How the other ports of a node name themselves in an `ERR`, in every release.
+const OTHER_PORTS: [&str; 3] =
+    ["this is the peer port", "this is raft.sentinel-port", "this is raft.replication-port"];
+
 impl ErrorCode {
     pub fn of(reply: &str) -> ErrorCode {
         let (word, text) = reply.split_once(' ').unwrap_or((reply, ""));
@@ -99,6 +105,7 @@ impl ErrorCode {
             "DENIED" => ErrorCode::Denied,
             "PURGED" => ErrorCode::Purged,
             "HISTORY" => ErrorCode::History,
+            "ERR" if OTHER_PORTS.iter().any(|port| text.contains(port)) => ErrorCode::WrongPort,
             "ERR" => {
                 ERR_TEXTS.iter().find(|(start, _)| text.starts_with(start)).map_or(ErrorCode::Err, |it| it.1)
             }
@@ -117,7 +124,7 @@ impl ErrorCode {
             Moved | TryAgain | ClusterDown | Busy | Loading | Denied | Purged | History | Full => {
                 (Executed::No, Outlook::Transient)
             }
-            NoAuth | NoPerm | WrongPass | UnknownCommand | UnknownSubcommand | WrongArity => {
+            NoAuth | NoPerm | WrongPass | WrongPort | UnknownCommand | UnknownSubcommand | WrongArity => {
                 (Executed::No, Outlook::Permanent)
             }
             Err => (Executed::Unknown, Outlook::Permanent),

@@ -58,6 +58,16 @@ impl Client {
         self.open(address, Instant::now() + self.timeout)?.without_delay()
     }
 
+    /// Like [`connect`](Self::connect), and logs in. The login has a timeout of its own.
+    pub fn connect_and_log_in(&self, address: &str) -> Result<Connection, CallError> {
+        let mut connection = self.connect(address)?;
+        connection.set_timeout(self.timeout);
+        match self.log_in(&mut connection).map_err(CallError::unsent)? {
+            Some(error) => Err(refused_login(address, &error)),
+            None => Ok(connection),
+        }
+    }
+
     /// Whether the server postpones this command, as it does with a write during `CLIENT PAUSE`.
     ///
     /// A `PING` goes before it in the same packet. A server that is only slow sends both replies together.
@@ -110,15 +120,31 @@ impl Client {
         {
             reply = connection.exchange(&[b"AUTH", password.as_bytes()])?;
         }
-        Ok(if let Reply::Error(error) = reply { Some(error) } else { None })
+        Ok(if let Reply::Error(error) = reply { Some(without_arguments(&error).into()) } else { None })
     }
 }
 
-/// A full server gives its error to whichever command comes first, so that one says nothing about the credentials.
+/// A server that does not know `AUTH` repeats the password in its error.
+fn without_arguments(error: &str) -> &str {
+    error.split_once(", with args").map_or(error, |(start, _)| start)
+}
+
+/// Makes the error of an `AUTH` at `address` fit to be shown, and says what to do. A full server and a wrong port give
+/// their errors to whichever command comes first, so those say nothing about the credentials.
+pub fn explain_login(address: &str, error: CallError) -> CallError {
+    let reply = without_arguments(error.reason());
+    let reason = match error.code() {
+        None => return error,
+        Some(ErrorCode::Full | ErrorCode::WrongPort) => format!("{address} refused: {reply}"),
+        Some(_) => format!(
+            "{address} refused the credentials: {reply}; check raft.cluster-user and raft.cluster-password. Blanks in a password file count"
+        ),
+    };
+    error.with_reason(reason)
+}
+
 fn refused_login(address: &str, reply: &str) -> CallError {
-    let error = CallError::of_reply(reply).unsent().with_reason(format_args!(
-        "{address} refused the credentials: {reply}; check raft.cluster-user and raft.cluster-password. Blanks in a password file count"
-    ));
+    let error = explain_login(address, CallError::of_reply(reply).unsent().with_reason(reply));
     let outlook = if error.code() == Some(ErrorCode::Full) { Outlook::Transient } else { Outlook::Permanent };
     error.with_outlook(outlook)
 }
@@ -137,6 +163,13 @@ pub fn moved_to(error: &str, answered: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_of_a_login_does_not_repeat_the_password() {
+        let error =
+            refused_login("a:1", "ERR unknown command 'AUTH', with args beginning with: 'u' 'hunter2'");
+        assert!(error.reason().contains("unknown command 'AUTH';") && !error.reason().contains("hunter2"));
+    }
 
     #[test]
     fn redirects_name_an_address() {
