@@ -10,7 +10,7 @@ use crate::link::PeerIdentity;
 use crate::model::bridge::ToMain;
 use crate::model::receipts::Logged;
 use crate::model::settings::check_cluster_name;
-use crate::model::shared_config::ToServer;
+use crate::model::shared_config::{ToServer, SWITCH};
 use crate::model::status::{GatewayStatus, State, Status};
 use crate::model::tap::{self, Leader, Listens, News, Outline, Question, SecretNews};
 
@@ -27,7 +27,7 @@ pub struct Effects {
 }
 
 /// Why an answer is of no use.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Foreign {
     Name(String),
     History,
@@ -51,7 +51,13 @@ impl Knowledge {
     /// The next question, but for its `origin`, `listens` and `wait_us`.
     pub fn question(&self) -> Question {
         let secret = self.cluster.as_ref().map_or(0, |(.., secret)| tap::name_of(secret));
-        Question { next: self.next, secret, users: self.users, ..Question::default() }
+        Question {
+            next: self.next,
+            secret,
+            users: self.users,
+            takes_partial_users: true,
+            ..Question::default()
+        }
     }
 
     pub fn has_cluster(&self) -> bool {
@@ -79,8 +85,8 @@ impl Knowledge {
     /// Takes the users of an answer that has passed [`Knowledge::check`].
     pub fn take_users(&mut self, news: &mut News) -> Option<ToMain> {
         let users = news.users.take().filter(|users| users.version > self.users)?;
-        let is_on =
-            users.items.settings.get(crate::model::shared_config::SWITCH).is_some_and(|it| it == "yes");
+        let unchanged = self.shares_users && !users.is_whole;
+        let is_on = users.items.settings.get(SWITCH).map_or(unchanged, |it| it == "yes");
         (self.users, self.shares_users) = (users.version, is_on);
         Some(ToMain::Sharing(ToServer::Apply(users.into())))
     }
@@ -124,7 +130,7 @@ impl Knowledge {
         self.failed = members.iter().filter(|member| member.has_failed).map(|member| member.id).collect();
     }
 
-    fn heard_leader(&self) -> Option<&Leader> {
+    pub fn heard_leader(&self) -> Option<&Leader> {
         self.leader.as_ref().filter(|_| self.is_leader_heard)
     }
 

@@ -55,6 +55,8 @@ pub struct Question {
     pub confirms: bool,
     /// It is answered after this time, even if there is no news.
     pub wait_us: u64,
+    /// The answer may hold only the users and settings that have changed. Release 0.4 neither sends nor reads this.
+    pub takes_partial_users: bool,
 }
 
 /// Tells secrets apart, and does not help to find one.
@@ -65,9 +67,10 @@ pub fn name_of(secret: &[u8]) -> u64 {
 
 impl Question {
     /// The arguments of the command.
-    pub fn encode(&self) -> [String; 7] {
-        let Question { origin, next, secret, users, listens, confirms, wait_us } = *self;
-        [origin, next, secret, users, listens as u64, confirms.into(), wait_us].map(|it| it.to_string())
+    pub fn encode(&self) -> [String; 8] {
+        let Question { origin, next, secret, users, listens, confirms, wait_us, takes_partial_users } = *self;
+        [origin, next, secret, users, listens as u64, confirms.into(), wait_us, takes_partial_users.into()]
+            .map(|it| it.to_string())
     }
 
     pub fn decode(arguments: &[&[u8]]) -> Option<Question> {
@@ -80,6 +83,7 @@ impl Question {
             listens: [Listens::Nothing, Listens::Messages, Listens::Lapses][at(4)?.min(2) as usize],
             confirms: at(5)? != 0,
             wait_us: at(6)?.min(MAX_WAIT_US),
+            takes_partial_users: at(7).is_some_and(|flag| flag != 0),
         })
     }
 }
@@ -166,7 +170,8 @@ impl std::fmt::Debug for SecretNews {
 pub struct News {
     pub outline: Outline,
     pub secret: SecretNews,
-    /// All shared users and settings, if the member has a later version than the gateway.
+    /// The shared users and settings, if the member has a later version than the gateway: all of them, or those that have
+    /// changed since the version of the question.
     pub users: Option<Change>,
     /// The member's users are at least those of a moment after the question.
     pub is_confirmed: bool,
@@ -255,7 +260,7 @@ impl News {
                 }),
                 b"SECRET" => news.secret = SecretNews::Is(line.argument(1)?.try_into().ok()?),
                 b"LOGIN" => news.secret = SecretNews::NeedsLogin,
-                b"USERS" => news.users = Some(Change::decode(line.argument(1)?).filter(|it| it.is_whole)?),
+                b"USERS" => news.users = Some(Change::decode(line.argument(1)?)?),
                 b"MESSAGE" => news.heard.push(Heard::Message {
                     is_sharded: flag(1)?,
                     channel: bytes(2)?,
@@ -304,10 +309,12 @@ mod tests {
             listens: Listens::Messages,
             confirms: false,
             wait_us: 5,
+            takes_partial_users: true,
         };
         let words = question.encode();
         let words: Vec<&[u8]> = words.iter().map(String::as_bytes).chain([&b"later"[..]]).collect();
         assert_eq!(Question::decode(&words), Some(question));
+        assert_eq!(Question::decode(&words[..7]), Some(Question { takes_partial_users: false, ..question }));
         assert_eq!(Question::decode(&words[..6]), None);
 
         let outline = Outline {

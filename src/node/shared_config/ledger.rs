@@ -11,6 +11,7 @@
 //! A snapshot holds the committed state at the time it was kept, which may be ahead of its entry. Versions tell which
 //! changes of the log it has already.
 
+use super::recent::RecentChanges;
 use crate::consensus::Index;
 use crate::log::Entry;
 use crate::model::bridge::{Bridge, ToMain};
@@ -38,6 +39,7 @@ struct CatchUp {
 #[derive(Default)]
 pub struct Ledger {
     committed: State,
+    recent: RecentChanges,
     /// The changes of the log that are not known to be committed.
     pending: VecDeque<(Index, Arc<Change>)>,
     /// The version of the last change that the server was told.
@@ -62,6 +64,11 @@ impl Ledger {
 
     pub fn committed(&self) -> &State {
         &self.committed
+    }
+
+    /// The change that leads from `version` to the committed state. It is partial if `version` is recent.
+    pub(crate) fn committed_since(&self, version: u64) -> Change {
+        self.recent.since(version).unwrap_or_else(|| self.committed.whole())
     }
 
     /// The state at the end of the log, if anything was ever shared.
@@ -150,6 +157,7 @@ impl Ledger {
                 "N12: entry {index} follows version {version}"
             );
             self.committed.apply(&change);
+            self.recent.push(&change);
         }
         if change.version > self.told {
             self.tell_committed(bridge, change.clone());
@@ -177,6 +185,7 @@ impl Ledger {
             return false;
         };
         self.committed.apply(&whole);
+        self.recent.clear();
         // What the server was told at the start may be another change of this version.
         if whole.version >= self.told {
             self.tell(bridge, whole.into());

@@ -26,6 +26,7 @@ mod confirming;
 mod deciding;
 mod differences;
 mod ledger;
+mod recent;
 mod view;
 
 pub use ledger::Ledger;

@@ -113,3 +113,34 @@ fn receipts_wait_for_company_until_a_later_term_is_committed() {
     follower.append(3, 3, (5, 3), &[], 5);
     assert_eq!(follower.news().unwrap().logged, [Logged::Term(3)]);
 }
+
+#[test]
+fn only_changed_users_go_to_a_gateway_that_can_read_a_partial_change() {
+    let mut follower = Driven::tapped_follower();
+    for (version, name) in [(1, "ann"), (2, "bob"), (3, "eve")] {
+        let mut change = Change { version, is_whole: version == 1, ..Change::default() };
+        change.items.users.insert(name.into(), Some(Default::default()));
+        let (payload, index) = ([members(&[1, 2, 3]).encode(), change.encode()].concat(), 3 + version);
+        follower.append(
+            2,
+            2,
+            (index - 1, 2),
+            &[Entry::new(index, 2, Kind::Membership, payload.into())],
+            index,
+        );
+        follower.node.on_request(&mut follower.world, ToNode::Sharing(FromServer::Applied)).unwrap();
+    }
+    for (users, takes_partial_users, count) in [(2, true, 1), (1, true, 2), (0, true, 3), (2, false, 3)] {
+        let told = follower.tap(Question { users, takes_partial_users, ..from(7) }).unwrap().users.unwrap();
+        assert_eq!((told.version, told.items.users.len(), told.is_whole), (3, count, count == 3));
+    }
+}
+
+#[test]
+fn log_keeps_no_entries_for_a_gateway_that_has_stopped_asking() {
+    let mut follower = Driven::tapped_follower();
+    assert_eq!(follower.node.needed_by_peers(follower.world.now_us), 3);
+    follower.world.now_us += 60_000_000;
+    follower.turn();
+    assert_eq!(follower.node.needed_by_peers(follower.world.now_us), u64::MAX);
+}

@@ -252,6 +252,7 @@ impl Node {
             now_us: world.now_us(),
             committed: self.committed,
             users: sharing.ledger.is_applied().then(|| sharing.ledger.committed()),
+            users_since: &|version| sharing.ledger.committed_since(version),
             index_for: &|request| self.server.follower_reads.index_for(request),
             secret,
         };

@@ -11,7 +11,7 @@ use crate::log::{Kind, LogError};
 use crate::model::bridge::changes::Call;
 use crate::model::lapses;
 use crate::model::receipts::{effects_length, Logged, Scanner};
-use crate::model::shared_config::State;
+use crate::model::shared_config::{Change, State};
 use crate::model::status::Status;
 use crate::model::tap::{self, Heard, News, Outline, Question, SecretNews};
 use crate::model::touched::is_message;
@@ -28,6 +28,10 @@ const ENTRY_BYTES: usize = 256;
 const GATHER_US: u64 = 20_000;
 /// By default a server disconnects the subscribers of a longer message. A gateway does so without getting it.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
+/// The same for all messages of one entry together, as an answer cannot end inside an entry.
+const MAX_ENTRY_MESSAGE_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
+/// The log keeps no entries for a gateway that has not asked again this long after an answer. Its host may be gone.
+const SILENCE_US: u64 = 60_000_000;
 
 /// What the node knows in a turn in which gateways wait.
 pub(super) struct View<'a, W> {
@@ -36,6 +40,8 @@ pub(super) struct View<'a, W> {
     pub committed: Index,
     /// The committed users and settings, if the server has them (N13).
     pub users: Option<&'a State>,
+    /// The change that leads from a version to `users`.
+    pub users_since: &'a dyn Fn(u64) -> Change,
     /// The answer to a request for a read index, once it has come.
     pub index_for: &'a dyn Fn(u64) -> Option<Index>,
     pub secret: &'a [u8],
@@ -63,6 +69,7 @@ struct Tap {
     told: Option<Arc<Outline>>,
     /// The last entry that it no longer needs.
     passed: Option<Index>,
+    answered_us: u64,
     waiting: Option<Waiting>,
 }
 
@@ -111,7 +118,7 @@ impl Taps {
         want_index: impl FnOnce() -> u64,
     ) {
         let name = self.name_of(secret);
-        let new = Tap { first_secret: name, told: None, passed: None, waiting: None };
+        let new = Tap { first_secret: name, told: None, passed: None, answered_us: now_us, waiting: None };
         let tap = self.by_client.entry(call.client).or_insert(new);
         tap.passed = question.next.checked_sub(1).filter(|_| !question.confirms);
         tap.waiting = Some(Waiting {
@@ -143,7 +150,10 @@ impl Taps {
         // Gateways that keep up ask for the same entries, which are searched once.
         let mut searched = BTreeMap::new();
         for tap in self.by_client.values_mut() {
-            let Some(waiting) = &mut tap.waiting else { continue };
+            let Some(waiting) = &mut tap.waiting else {
+                tap.passed.take_if(|_| view.now_us >= tap.answered_us + SILENCE_US);
+                continue;
+            };
             waiting.advance(view, &mut searched)?;
             let (question, is_confirmed) = (waiting.question, waiting.news.is_confirmed);
             let users = view.users.filter(|users| users.version > question.users);
@@ -155,7 +165,10 @@ impl Taps {
                 continue;
             }
             let Waiting { call, mut news, .. } = tap.waiting.take().expect("it was there above");
-            news.users = users.map(State::whole);
+            news.users = users.map(|users| match question.takes_partial_users {
+                true => (view.users_since)(question.users),
+                false => users.whole(),
+            });
             news.outline = Outline::clone(&self.outline);
             news.outline.is_fit &= view.users.is_some() && question.next <= view.committed + 1;
             if view.users.is_none() {
@@ -166,7 +179,7 @@ impl Taps {
             } else if lacks_secret && is_confirmed {
                 news.secret = SecretNews::Is(view.secret.try_into().expect("the length of a secret"));
             }
-            tap.told = Some(self.outline.clone());
+            (tap.told, tap.answered_us) = (Some(self.outline.clone()), view.now_us);
             answered.push((call, news));
         }
         Ok(answered)
@@ -279,6 +292,7 @@ struct Searched {
 fn search(payload: &[u8]) -> Searched {
     let effects_length = effects_length(payload);
     let (mut effects, mut heard) = (resp::effects(&payload[..effects_length]), Vec::new());
+    let mut message_bytes = 0;
     while let Some(effect) = effects.step() {
         let database = effect.database;
         heard.extend(lapses::of_effect(&effect).map(|(lapse, key)| Heard::Lapse {
@@ -289,15 +303,30 @@ fn search(payload: &[u8]) -> Searched {
         if let (true, Some(channel), Some(payload)) =
             (is_message(effect.name()), effect.argument(1), effect.argument(2))
         {
-            heard.push(match effect.bytes.len() > MAX_MESSAGE_BYTES {
-                true => Heard::Gap,
-                false => Heard::Message {
-                    is_sharded: effect.is("SPUBLISH"),
-                    channel: channel.into(),
-                    payload: payload.into(),
-                },
-            });
+            message_bytes += effect.bytes.len();
+            if effect.bytes.len() > MAX_MESSAGE_BYTES || message_bytes > MAX_ENTRY_MESSAGE_BYTES {
+                // All subscribers are disconnected here, so none would hear the rest.
+                heard.push(Heard::Gap);
+                break;
+            }
+            let is_sharded = effect.is("SPUBLISH");
+            heard.push(Heard::Message { is_sharded, channel: channel.into(), payload: payload.into() });
         }
     }
     Searched { heard, effects_length }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_one_entry_end_with_a_gap_at_the_limit() {
+        let (mut entry, payload) = (Vec::new(), vec![0; MAX_ENTRY_MESSAGE_BYTES / 3]);
+        (0..3).for_each(|_| resp::encode_command(&mut entry, &[b"PUBLISH", b"c", &payload]));
+        assert!(matches!(
+            search(&entry).heard[..],
+            [Heard::Message { .. }, Heard::Message { .. }, Heard::Gap]
+        ));
+    }
 }

@@ -65,7 +65,9 @@ pub fn form(call: &Call, protocol: u32) -> String {
         [b"RAFT.FORWARD", b"WATCHED SINCE", ..] => hide_number(at(&mut request, 2)),
         [b"RAFT.TAP", ref numbers @ ..] => {
             let again = Question::decode(numbers).expect("a question").encode();
-            assert_eq!(again.each_ref().map(String::as_bytes), numbers);
+            assert_eq!(&again.each_ref().map(String::as_bytes)[..numbers.len()], numbers);
+            // Since 0.5 a question has more than seven numbers, and 0.4 ignores the further ones.
+            elements(&mut request).truncate(1 + 7);
             // The origin, the entry, the version of the users, and the time to wait.
             [1, 2, 4, 7].into_iter().for_each(|position| hide_number(at(&mut request, position)));
             list_news(&mut reply);
