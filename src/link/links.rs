@@ -351,6 +351,11 @@ impl Links {
         self.forwarder.send(request, &mut self.reactor, self.now);
     }
 
+    /// Says the current term. A connection carries batches only in the term in which it was opened.
+    pub fn forward_in_term(&mut self, term: u64) {
+        self.forwarder.set_term(term);
+    }
+
     /// The leader's server is at `address` now, or there is none: what was sent elsewhere is awaited for a while only.
     pub fn forward_to(&mut self, address: Option<&str>) {
         self.forwarder.lead(address, &mut self.reactor, self.now);

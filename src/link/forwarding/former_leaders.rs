@@ -4,6 +4,7 @@
 //! is busy. So a node that answers its peers has much more time than one that may be gone.
 
 use mio::Token;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// A former leader has this long to answer once its successor is known and it counts as failed, and after each answer.
@@ -18,7 +19,7 @@ struct Former {
     /// `None` while the node is known to answer its peers.
     failed_at: Option<Instant>,
     /// The connections on which it had a command when it was replaced. They may have ended since.
-    connections: Vec<Token>,
+    connections: BTreeSet<Token>,
 }
 
 impl Former {
@@ -32,17 +33,25 @@ impl Former {
 pub(super) struct FormerLeaders(Vec<Former>);
 
 impl FormerLeaders {
-    /// `node` has a command on this connection, and another node leads.
+    /// `node` has a command on this connection, and its term is over. The node may lead again, perhaps on another host.
     pub fn add(&mut self, node: u64, connection: Token, now: Instant) {
         match self.0.iter_mut().find(|former| former.node == node) {
-            Some(former) => former.connections.push(connection),
+            Some(former) => {
+                if former.connections.insert(connection) {
+                    self.note_answer(node, now); // the node has led until now
+                }
+            }
             None => self.0.push(Former {
                 node,
                 heard_at: now,
                 failed_at: Some(now),
-                connections: vec![connection],
+                connections: [connection].into(),
             }),
         }
+    }
+
+    pub fn awaits(&self, connection: Token) -> bool {
+        self.0.iter().any(|former| former.connections.contains(&connection))
     }
 
     /// Keeps the connections for which `is_awaited` holds, and forgets the nodes that have none.

@@ -110,20 +110,31 @@ pub(super) struct Forwarder {
     names: Names,
     /// Questions that the resolver has not answered: never a second one for a name, for it may hang.
     questions: HashMap<String, u64>,
-    /// The address that failed last, and when it may be tried again.
-    resting: Option<(String, Instant)>,
+    /// The address that failed last, when it may be tried again, and why it failed.
+    resting: Option<(String, Instant, String)>,
+    /// The latest term that this server knows of.
+    term: u64,
     pub connect_timeout: Duration,
 }
 
 struct Connection {
     number: u64,
     address: String,
+    /// The term in which it was opened.
+    term: u64,
     /// Tried next if this one does not answer.
     others: VecDeque<SocketAddr>,
     /// The answer of the resolver that is awaited.
     question: Option<u64>,
     session: Session,
     deadline: Instant,
+}
+
+impl Connection {
+    /// In a later term the same name may be another host, and the former host may have vanished without a word.
+    fn leads_to(&self, address: &str, term: u64) -> bool {
+        self.address == address && self.term == term
+    }
 }
 
 impl Forwarder {
@@ -142,6 +153,7 @@ impl Forwarder {
             names: Names::default(),
             questions: HashMap::new(),
             resting: None,
+            term: 0,
             connect_timeout,
         }
     }
@@ -173,7 +185,8 @@ impl Forwarder {
     /// Sends a batch. Its client has no other one under way.
     pub fn send(&mut self, request: Forward, reactor: &mut Reactor, now: Instant) {
         let (client, number) = (request.client, request.number);
-        let found = self.connections.get_mut(&client).filter(|found| found.address == request.address);
+        let found =
+            self.connections.get_mut(&client).filter(|found| found.leads_to(&request.address, self.term));
         let is_usable = found.is_some_and(|found| found.session.is_usable(&request, reactor));
         let deadline = now + self.connect_timeout;
         if is_usable {
@@ -184,14 +197,15 @@ impl Forwarder {
                 .advance(client, reactor, |session, identity, reactor| session.begin(identity, reactor));
         }
         self.close(client, reactor);
-        if request.continues || self.rests(&request.address, now) {
-            let outcome = BatchOutcome::NotSent("there is no connection".into());
-            return reactor.events.push(event(client, number, outcome));
+        let lost = request.continues.then(|| "there is no connection".into());
+        if let Some(reason) = lost.or_else(|| self.recent_failure(&request.address, now)) {
+            return reactor.events.push(event(client, number, BatchOutcome::NotSent(reason)));
         }
         self.last_connection += 1;
         let connection = Connection {
             number: self.last_connection,
             address: request.address.clone(),
+            term: self.term,
             others: VecDeque::new(),
             question: None,
             session: Session::new(request),
@@ -202,14 +216,24 @@ impl Forwarder {
         self.open_next(reactor, now);
     }
 
-    /// Notes the address of the leader's server, if there is a leader, and ends the connections to other servers.
+    /// From now on no batch takes a connection of an earlier term, or the addresses that a name had then.
+    pub fn set_term(&mut self, term: u64) {
+        if std::mem::replace(&mut self.term, term) != term {
+            self.names.doubt_all();
+        }
+    }
+
+    /// Notes the address of the leader's server, if there is a leader. Ends the connections to other servers, and those
+    /// of earlier terms.
     pub fn lead(&mut self, address: Option<&str>, reactor: &mut Reactor, now: Instant) {
         let Some(leader) = address else { return };
         self.names.doubt(leader);
+        let term = self.term;
+        let is_former = |connection: &Connection| !connection.leads_to(leader, term);
         let Forwarder { former_leaders, clients, connections, .. } = self;
         former_leaders
-            .retain(|token| clients.get(&token).is_some_and(|client| connections[client].address != leader));
-        for client in self.found(|connection| connection.address != leader) {
+            .retain(|token| clients.get(&token).is_some_and(|client| is_former(&connections[client])));
+        for client in self.found(is_former) {
             match self.connections[&client].session.carrying() {
                 Some((node, token)) => self.former_leaders.add(node, token, now),
                 None => self.give_up(client, Failure::Broken("another node leads".into()), reactor),
@@ -259,6 +283,7 @@ impl Forwarder {
     fn read_and_write(&mut self, client: u64, reactor: &mut Reactor) {
         let (node, read_before) = (self.connections[&client].session.carrying(), reactor.forwarded_bytes);
         self.advance(client, reactor, |session, identity, reactor| session.serve(identity, reactor));
+        let node = node.filter(|(_, token)| self.former_leaders.awaits(*token));
         if let Some((node, _)) = node.filter(|_| reactor.forwarded_bytes > read_before) {
             self.former_leaders.note_answer(node, Instant::now());
         }
@@ -283,7 +308,7 @@ impl Forwarder {
         for client in late {
             let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
             match self.connections.get(&client).and_then(|connection| connection.question) {
-                Some(_) => self.connect_or_fail(client, reason, reactor, now),
+                Some(_) => self.connect_or_fail(client, format!("the resolver gave {reason}"), reactor, now),
                 None => self.fail(client, Failure::Broken(reason), reactor, now),
             }
         }
@@ -308,16 +333,18 @@ impl Forwarder {
         found.map(|(client, _)| *client).collect()
     }
 
-    fn rests(&self, address: &str, now: Instant) -> bool {
-        self.resting.as_ref().is_some_and(|(failed, until)| failed == address && *until > now)
+    /// Why `address` is not tried now.
+    fn recent_failure(&self, address: &str, now: Instant) -> Option<String> {
+        let (failed, until, reason) = self.resting.as_ref()?;
+        (failed == address && *until > now).then(|| reason.clone())
     }
 
     /// Opens queued connections, as far as there is room. A handshake that has failed ends those that were queued behind it.
     fn open_next(&mut self, reactor: &mut Reactor, now: Instant) {
         while self.opening.len() < MAX_FORWARDS_OPENING {
             let Some((_, client)) = self.queued.pop_first() else { return };
-            if self.rests(&self.connections[&client].address, now) {
-                self.give_up(client, Failure::Broken("there is no connection".into()), reactor);
+            if let Some(reason) = self.recent_failure(&self.connections[&client].address, now) {
+                self.give_up(client, Failure::Broken(reason), reactor);
                 continue;
             }
             self.connections.get_mut(&client).expect("it was queued").deadline = now + self.connect_timeout;
@@ -412,9 +439,9 @@ impl Forwarder {
                 }
                 return self.connect(client, others, reactor);
             }
-            if is_broken {
+            if let Failure::Broken(reason) = &failure {
                 self.names.doubt(&connection.address);
-                self.resting = Some((connection.address.clone(), now + REST));
+                self.resting = Some((connection.address.clone(), now + REST, reason.clone()));
             }
         }
         self.give_up(client, failure, reactor);
