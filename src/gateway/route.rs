@@ -53,10 +53,13 @@ impl Route {
         let all = [turned(followers), others.to_vec(), turned(seeds)].concat();
         self.failed_us.retain(|address, at_us| all.contains(address) && now_us < *at_us + REST_US);
         // A seed that is no suitable member is a last resort, even if it has never failed.
-        let is_member = |address: &String| self.members.contains(address);
         let is_first_round = self.failures < self.members.len();
-        let candidates = all.into_iter().filter(|address| !is_first_round || is_member(address));
+        let candidates = all.into_iter().filter(|address| !is_first_round || self.has_member(address));
         candidates.min_by_key(|address| self.failed_us.get(address).copied())
+    }
+
+    pub fn has_member(&self, address: &String) -> bool {
+        self.members.contains(address)
     }
 
     /// How often all addresses have failed in a row.

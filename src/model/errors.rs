@@ -1,6 +1,7 @@
 //! The error replies that several folders give or recognize.
 
 use super::address::HostPort;
+use super::status::Status;
 
 pub const NO_CLUSTER: &str =
     "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
@@ -12,6 +13,14 @@ pub const GATEWAY: &str = "this server is a gateway (raft.gateway yes), and no m
 /// The server's own text for this error.
 pub const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 pub const NOT_SUPPORTED: &str = "ERR not supported: replication is managed by raft";
+
+/// [`NO_LEADER`], to which a gateway adds what keeps it from the leader.
+pub fn no_leader(status: &Status) -> String {
+    match status.gateway.as_ref().filter(|gateway| !gateway.obstacle.is_empty()) {
+        Some(gateway) => format!("{NO_LEADER} serves this gateway: {}", gateway.obstacle),
+        None => NO_LEADER.into(),
+    }
+}
 
 /// The redirection to `addr` (`host:port`) for a key of `slot`.
 pub fn moved(slot: u16, addr: &str) -> String {

@@ -247,7 +247,10 @@ impl Runtime {
 
     fn on_event(&mut self, event: Event) -> Result<(), Fatal> {
         if let Event::Forwarded(forwarded) = event {
-            self.world.bridge.tell_main(ToMain::Forwarded(forwarded));
+            match &self.gateway {
+                Some(gateway) => gateway.on_forwarded(forwarded),
+                None => self.world.bridge.tell_main(ToMain::Forwarded(forwarded)),
+            }
             return Ok(());
         }
         let Some(node) = &mut self.node else {
@@ -307,6 +310,8 @@ impl Runtime {
 
     fn tell_links(&mut self, request: ToLinks) {
         let links = &mut self.world.links;
+        // The main thread may have seen a new term in the status before it is told of the leader.
+        links.forward_in_term(self.world.bridge.status().term);
         match request {
             ToLinks::Encrypt(encryption) => links.set_encryption(encryption),
             ToLinks::Prove(identity) => links.forward_as(identity),

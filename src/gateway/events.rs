@@ -1,0 +1,108 @@
+//! What goes into the state machine of a gateway, and what comes out.
+
+use super::probe::{self, ProbeFailure};
+use crate::link::client::CallError;
+use crate::link::{BatchOutcome, Forwarded};
+use crate::model::bridge::{ToLinks, ToMain};
+use crate::model::receipts::Logged;
+use crate::model::settings::Settings;
+use crate::model::status::Status;
+use crate::model::tap::{self, Listens, News, Question};
+use crate::resp::Reply;
+use std::sync::Arc;
+
+/// What is true at the moment of an event.
+pub struct View<'a> {
+    /// By the monotonic clock.
+    pub now_us: u64,
+    pub settings: &'a Settings,
+    /// What the server's subscribers may want.
+    pub listens: Listens,
+    /// The origin in the names of this server's batches.
+    pub origin: u64,
+}
+
+/// One of the two connections to the tapped member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Line {
+    /// Waits for news of the log.
+    Tap,
+    /// Confirms logins, which cannot wait behind that.
+    Logins,
+}
+
+/// One `RAFT.TAP`. If the line has no connection, the caller first connects to `address` and logs in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Call {
+    pub line: Line,
+    /// Never 0. The [`Event::Answered`] of this call repeats it.
+    pub number: u64,
+    pub address: String,
+    pub question: Question,
+    /// The time to connect, to log in, and for the answer beyond the question's own `wait_us`.
+    pub timeout_us: u64,
+    /// The call is made only when the main thread has taken all that it was told so far.
+    pub awaits_main_thread: bool,
+}
+
+/// The answer to a [`Call`].
+#[derive(Debug)]
+pub struct Answer {
+    pub news: Box<News>,
+    /// Its length on the wire.
+    pub bytes: usize,
+}
+
+impl Answer {
+    pub fn of_reply(reply: &Reply) -> Result<Answer, CallError> {
+        if let Reply::Error(error) = reply {
+            return Err(CallError::of_reply(error));
+        }
+        let read = |bytes: &[u8]| Some(Answer { news: News::decode(bytes)?.into(), bytes: bytes.len() });
+        let unreadable =
+            || CallError::permanent(format_args!("its answer to {} cannot be read", tap::COMMAND));
+        reply.bytes().and_then(read).ok_or_else(unreadable)
+    }
+}
+
+#[derive(Debug)]
+pub enum Event {
+    /// The first event.
+    Start,
+    /// The deadline has come.
+    Tick,
+    /// A [`Call`] has ended.
+    Answered { number: u64, result: Result<Answer, CallError> },
+    /// The main thread wants the logins so far confirmed, under this number.
+    ConfirmLogins(u64),
+    /// A probe of the leader has ended.
+    Probed { number: u64, result: Result<(), ProbeFailure> },
+    /// The leader has answered a client's batch.
+    BatchServed,
+    /// A client's batch was refused or redirected, or has lost its connection.
+    BatchFailed,
+}
+
+impl Event {
+    /// The event for a report of the forwarding links. The main thread needs the report too, unless this is
+    /// [`Event::Probed`].
+    pub fn of_forwarded(report: &Forwarded) -> Event {
+        match &report.outcome {
+            outcome if report.client == probe::PROBE_CONNECTION => {
+                Event::Probed { number: report.number, result: probe::result_of(outcome) }
+            }
+            BatchOutcome::Replies(_) | BatchOutcome::Note(_) => Event::BatchServed,
+            _ => Event::BatchFailed,
+        }
+    }
+}
+
+pub enum Effect {
+    Call(Call),
+    /// Closes the connection of this line. The answer to its call is no longer wanted.
+    Close(Line),
+    TellLinks(ToLinks),
+    Publish(Arc<Status>),
+    TellMain(ToMain),
+    TellLogged(Vec<Logged>),
+}

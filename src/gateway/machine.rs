@@ -1,0 +1,373 @@
+//! All decisions of a gateway, without I/O, clock or threads.
+//!
+//! The caller's contract:
+//!
+//! 1. The first event is [`Event::Start`], and an [`Event::Tick`] follows at each [`Machine::deadline_us`].
+//! 2. The effects of a step are carried out in their order, and before those of the next step.
+//! 3. Each [`Call`] ends with an [`Event::Answered`], unless its line is closed first. Late answers are ignored.
+//! 4. Each report of the forwarding links is passed in by [`Event::of_forwarded`].
+//!
+//! A line has one call at a time, and is closed before a call to another address.
+
+use super::events::{Answer, Call, Effect, Event, Line, View};
+use super::knowledge::{Foreign, Knowledge};
+use super::probe::Prober;
+use super::problem::Problem;
+use super::route::Route;
+use crate::link::client::CallError;
+use crate::model::address;
+use crate::model::bridge::{ToLinks, ToMain};
+use crate::model::shared_config::ToServer;
+use crate::model::status::GatewayStatus;
+use crate::model::tap::{Question, SecretNews};
+use std::collections::BTreeMap;
+
+/// The time for an answer doubles with each round in which all members have failed, up to so many times.
+const MAX_DOUBLINGS: usize = 3;
+/// A member that fails to confirm logins so often in a row is left. Once may be a connection that was idle too long.
+const MAX_UNCONFIRMED: u32 = 2;
+/// The pause after a failure to confirm logins.
+const LOGINS_PAUSE_US: u64 = 10_000;
+/// The line for logins is closed when it has been idle for this long.
+pub(super) const LOGINS_IDLE_US: u64 = 30_000_000;
+/// After so many bytes of answers the main thread must catch up. The rest waits in the member's log.
+pub(super) const WINDOW_BYTES: usize = 1 << 20;
+/// For so many election timeouts a gateway stays ready while it looks for a better member. Commands wait meanwhile.
+const SEARCH_TIMEOUTS: u64 = 4;
+
+/// The connection of [`Line::Tap`].
+struct Tap {
+    address: String,
+    timeout_us: u64,
+    has_answered: bool,
+    /// The number and the question of the call under way.
+    call: Option<(u64, Question)>,
+}
+
+/// The state of [`Line::Logins`].
+#[derive(Default)]
+struct Logins {
+    /// The main thread's last request, until it is confirmed.
+    wanted: Option<u64>,
+    /// The number of the call under way, and the request that it confirms.
+    call: Option<(u64, u64)>,
+    pause_until_us: u64,
+    /// When the connection is closed, if it is open and idle.
+    close_at_us: Option<u64>,
+    /// How often in a row the tapped member has failed to confirm.
+    failures: u32,
+    /// Unless the last call has succeeded: when the gateway stops being ready for that, and the reason.
+    obstacle: Option<(u64, String)>,
+}
+
+pub struct Machine {
+    knowledge: Knowledge,
+    route: Route,
+    prober: Prober,
+    tap: Option<Tap>,
+    /// When the next member is tried, if there is no `tap`.
+    connect_at_us: u64,
+    logins: Logins,
+    /// What the tap line has found. [`Machine::publish`] adds the other obstacles.
+    status: GatewayStatus,
+    /// The last problem of each member and seed since a sound answer.
+    problems: BTreeMap<String, Problem>,
+    /// Unless the last answer on the tap line was sound: when the gateway stops being ready for that.
+    search_until_us: Option<u64>,
+    /// The bytes of answers since the main thread has last caught up.
+    window_bytes: usize,
+    last_call: u64,
+    published_us: u64,
+    effects: Vec<Effect>,
+}
+
+impl Machine {
+    /// `spread` is a random number, which spreads gateways over the members.
+    pub fn new(spread: u64) -> Machine {
+        Machine {
+            knowledge: Knowledge::default(),
+            route: Route::new(spread),
+            prober: Prober::default(),
+            tap: None,
+            connect_at_us: 0,
+            logins: Logins::default(),
+            status: GatewayStatus { obstacle: "no member has answered yet".into(), ..Default::default() },
+            problems: BTreeMap::new(),
+            search_until_us: None,
+            window_bytes: 0,
+            last_call: 0,
+            published_us: 0,
+            effects: Vec::new(),
+        }
+    }
+
+    pub fn step(&mut self, view: &View, event: Event) -> Vec<Effect> {
+        let may_change_status =
+            view.now_us >= self.deadline_us() || matches!(event, Event::Start | Event::Probed { .. });
+        match event {
+            // No login counts before a member has said whether the cluster has users.
+            Event::Start => self.effects.push(Effect::TellMain(ToMain::Sharing(ToServer::Expect))),
+            Event::Tick => {}
+            Event::Answered { number, result } => self.on_answered(view, number, result),
+            Event::ConfirmLogins(request) => self.logins.wanted = Some(request),
+            Event::Probed { number, result } => {
+                self.prober.on_result(number, result, view.now_us, &mut self.effects)
+            }
+            Event::BatchServed => self.prober.on_batch_served(view.now_us),
+            Event::BatchFailed => self.prober.on_batch_failed(),
+        }
+        self.advance_tap(view);
+        self.advance_logins(view);
+        self.prober.advance(view, &mut self.effects);
+        if may_change_status {
+            self.publish(view);
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    /// When [`Event::Tick`] is due, or `u64::MAX`.
+    pub fn deadline_us(&self) -> u64 {
+        let is_unpublished = |at_us: &u64| *at_us > self.published_us;
+        let deadlines = [
+            self.tap.is_none().then_some(self.connect_at_us),
+            self.logins_to_confirm().map(|_| self.logins.pause_until_us),
+            self.logins.close_at_us,
+            self.logins.obstacle.as_ref().map(|(at_us, _)| *at_us).filter(is_unpublished),
+            self.search_until_us.filter(is_unpublished),
+        ];
+        deadlines.into_iter().flatten().fold(self.prober.deadline_us(), u64::min)
+    }
+
+    fn on_answered(&mut self, view: &View, number: u64, result: Result<Answer, CallError>) {
+        if let Some((_, request)) = self.logins.call.take_if(|call| call.0 == number) {
+            return self.on_logins_answered(view, request, result);
+        }
+        let Some(tap) = &mut self.tap else { return };
+        let Some((_, asked)) = tap.call.take_if(|call| call.0 == number) else { return };
+        let failed = if tap.has_answered { Problem::Lost } else { Problem::NoContact };
+        tap.has_answered = true;
+        let address = tap.address.clone();
+        if let Err(problem) = result.map_err(failed).and_then(|it| self.take_news(view, &address, &asked, it))
+        {
+            self.on_problem(view, problem);
+        }
+    }
+
+    fn call(&mut self, line: Line, address: String, question: Question, timeout_us: u64) -> u64 {
+        let awaits_main_thread = line == Line::Tap && self.window_bytes >= WINDOW_BYTES;
+        if awaits_main_thread {
+            self.window_bytes = 0;
+        }
+        self.last_call += 1;
+        let number = self.last_call;
+        self.effects.push(Effect::Call(Call {
+            line,
+            number,
+            address,
+            question,
+            timeout_us,
+            awaits_main_thread,
+        }));
+        number
+    }
+
+    fn publish(&mut self, view: &View) {
+        // The text becomes a line of `INFO`, and a part of error replies.
+        let obstacle = self.obstacle(view.now_us).unwrap_or_default().replace(char::is_control, " ");
+        let status = self.knowledge.status(GatewayStatus { obstacle, ..self.status.clone() }, view.now_us);
+        self.published_us = view.now_us;
+        self.effects.push(Effect::Publish(status.into()));
+    }
+
+    /// Why a command would not be served, other than for the lack of a leader.
+    fn obstacle(&self, now_us: u64) -> Option<String> {
+        if !self.status.obstacle.is_empty() {
+            return Some(self.status.obstacle.clone());
+        }
+        self.knowledge.heard_leader()?;
+        let of_search = self.search_until_us.filter(|at_us| now_us >= *at_us).map(|_| {
+            let asked = self.tap.as_ref().map(|tap| format!(": now asking {}", tap.address));
+            format!("no member that keeps up with the leader has answered{}", asked.unwrap_or_default())
+        });
+        let of_logins = self.logins.obstacle.clone().filter(|(at_us, _)| now_us >= *at_us);
+        self.prober.obstacle().or(of_logins.map(|(_, reason)| reason)).or(of_search)
+    }
+}
+
+/// The tap line.
+impl Machine {
+    fn advance_tap(&mut self, view: &View) {
+        let settings = view.settings;
+        if self.tap.is_none() && view.now_us >= self.connect_at_us {
+            let seeds = address::list(&settings.seeds);
+            let address = self.route.choose(&seeds, view.now_us).expect("a gateway has seeds");
+            let doublings = self.route.failed_rounds(seeds.len()).min(MAX_DOUBLINGS);
+            let timeout_us = (settings.election_timeout_ms * 1000) << doublings;
+            self.tap = Some(Tap { address, timeout_us, has_answered: false, call: None });
+        }
+        let Some(tap) = self.tap.take_if(|tap| tap.call.is_none()) else { return };
+        // A member that may not be sound answers sooner, so that another one can be tried.
+        let wait_us = match tap.has_answered && self.search_until_us.is_none() {
+            true => settings.election_timeout_ms * 500,
+            false => settings.request_timeout_ms * 1000,
+        };
+        let question = Question {
+            origin: view.origin,
+            listens: view.listens,
+            // The secret takes a round trip to the leader, however far away that is.
+            wait_us: wait_us.max(tap.timeout_us / 4),
+            ..self.knowledge.question()
+        };
+        let number = self.call(Line::Tap, tap.address.clone(), question, tap.timeout_us);
+        self.tap = Some(Tap { call: Some((number, question)), ..tap });
+    }
+
+    fn take_news(
+        &mut self,
+        view: &View,
+        address: &str,
+        asked: &Question,
+        answer: Answer,
+    ) -> Result<(), Problem> {
+        let Answer { news, bytes } = answer;
+        self.knowledge.check(&news.outline, &view.settings.cluster_name).map_err(Problem::Foreign)?;
+        let (outline, needs_login) = (news.outline.clone(), news.secret == SecretNews::NeedsLogin);
+        let has_secret = self.knowledge.has_cluster() || matches!(news.secret, SecretNews::Is(_));
+        let is_sound = self.knowledge.is_sound(&outline) && has_secret;
+        let learned = self.knowledge.take(asked, *news, view.listens);
+        self.window_bytes += bytes;
+        if is_sound {
+            if self.status.member != address {
+                log::info!("this gateway taps node {} at {address}", outline.id);
+                self.set_member(address);
+            }
+            self.problems.clear();
+            self.search_until_us = None;
+        } else {
+            self.search_until_us.get_or_insert(end_of_search_us(view));
+        }
+        self.status.must_restart = false;
+        self.status.obstacle = match outline.takes_commands {
+            true => String::new(),
+            false => format!("{address} has raft.follower-proxy no: a gateway needs yes on all members"),
+        };
+        self.effects.extend(learned.identity.map(|identity| Effect::TellLinks(ToLinks::Prove(identity))));
+        self.prober.set_leader(self.knowledge.heard_leader(), &mut self.effects);
+        self.publish(view);
+        self.effects.extend(learned.to_main.into_iter().map(Effect::TellMain));
+        if !learned.logged.is_empty() {
+            self.effects.push(Effect::TellLogged(learned.logged));
+        }
+        let times = (view.now_us, view.settings.request_timeout_ms * 1000);
+        if !self.route.on_answer(address, &outline, is_sound, times) || needs_login {
+            if !has_secret {
+                return Err(Problem::NoLeader);
+            }
+            self.close_tap(view);
+        }
+        Ok(())
+    }
+
+    fn close_tap(&mut self, view: &View) -> Option<Tap> {
+        self.search_until_us.get_or_insert(end_of_search_us(view));
+        self.effects.push(Effect::Close(Line::Tap));
+        self.tap.take()
+    }
+
+    /// Leaves the address of the tap line.
+    fn on_problem(&mut self, view: &View, problem: Problem) {
+        let Some(Tap { address, .. }) = self.close_tap(view) else { return };
+        self.set_member("");
+        let seeds = address::list(&view.settings.seeds);
+        let rounds = self.route.failed_rounds(seeds.len());
+        self.route.on_failure(&address, view.now_us);
+        if !self.problems.get(&address).is_some_and(|last| last.is_like(&problem)) {
+            log::warn!("this gateway cannot use {address}: {}", problem.describe(view.settings));
+        }
+        self.problems.retain(|other, _| seeds.contains(other) || self.route.has_member(other));
+        self.problems.insert(address, problem);
+        if self.route.failed_rounds(seeds.len()) > rounds {
+            let all = self
+                .problems
+                .iter()
+                .map(|(at, problem)| format!("{at}: {}", problem.describe(view.settings)));
+            self.status.obstacle = format!("no member can be used ({})", all.collect::<Vec<_>>().join("; "));
+            self.status.must_restart =
+                self.problems.values().any(|it| *it == Problem::Foreign(Foreign::History));
+            self.connect_at_us = view.now_us + view.settings.reconnect_interval_ms * 1000;
+        }
+        self.publish(view);
+    }
+
+    /// The line for logins follows the tap line, so that no connection stays at a former member.
+    fn set_member(&mut self, address: &str) {
+        self.status.member = address.into();
+        self.logins.failures = 0;
+        if self.logins.call.is_some() || self.logins.close_at_us.is_some() {
+            self.close_logins();
+        }
+    }
+}
+
+/// The line for logins.
+impl Machine {
+    /// The request that needs a call, if there is a member to ask.
+    fn logins_to_confirm(&self) -> Option<u64> {
+        self.logins.wanted.filter(|_| self.logins.call.is_none() && !self.status.member.is_empty())
+    }
+
+    fn advance_logins(&mut self, view: &View) {
+        if let Some(request) = self.logins_to_confirm().filter(|_| view.now_us >= self.logins.pause_until_us)
+        {
+            let wait_us = view.settings.election_timeout_ms * 2000;
+            let question = Question { confirms: true, wait_us, ..self.knowledge.question() };
+            let number = self.call(Line::Logins, self.status.member.clone(), question, wait_us);
+            (self.logins.call, self.logins.close_at_us) = (Some((number, request)), None);
+        } else if self.logins.close_at_us.is_some_and(|at_us| view.now_us >= at_us) {
+            self.close_logins();
+        }
+    }
+
+    fn close_logins(&mut self) {
+        (self.logins.call, self.logins.close_at_us) = (None, None);
+        self.effects.push(Effect::Close(Line::Logins));
+    }
+
+    fn on_logins_answered(&mut self, view: &View, request: u64, result: Result<Answer, CallError>) {
+        let outcome = result.map_err(Problem::Lost).and_then(|Answer { mut news, .. }| {
+            self.knowledge.check(&news.outline, "").map_err(Problem::Foreign)?;
+            self.effects.extend(self.knowledge.take_users(&mut news).map(Effect::TellMain));
+            news.is_confirmed.then_some(()).ok_or(Problem::LoginUnconfirmed)
+        });
+        if let Err(problem) = outcome {
+            return self.on_logins_failed(view, problem);
+        }
+        (self.logins.failures, self.logins.close_at_us) = (0, Some(view.now_us + LOGINS_IDLE_US));
+        self.logins.wanted.take_if(|last| *last == request);
+        if self.logins.obstacle.take().is_some() {
+            self.publish(view);
+        }
+        self.effects.push(Effect::TellMain(ToMain::Sharing(ToServer::Confirmed(request))));
+    }
+
+    fn on_logins_failed(&mut self, view: &View, problem: Problem) {
+        self.close_logins();
+        let member = &self.status.member;
+        let at_us = self.logins.obstacle.take().map_or(end_of_search_us(view), |(at_us, _)| at_us);
+        let reason = format!("logins cannot be confirmed at {member}: {}", problem.describe(view.settings));
+        self.logins.obstacle = Some((at_us, reason));
+        self.logins.failures += 1;
+        self.logins.pause_until_us = view.now_us + LOGINS_PAUSE_US;
+        if self.logins.failures >= MAX_UNCONFIRMED
+            && self.tap.as_ref().is_some_and(|tap| tap.address == *member)
+        {
+            // Without this pause, a gateway that no member confirms would go round them at full speed.
+            self.logins.pause_until_us = view.now_us + view.settings.reconnect_interval_ms * 1000;
+            self.on_problem(view, problem);
+        }
+    }
+}
+
+fn end_of_search_us(view: &View) -> u64 {
+    view.now_us + SEARCH_TIMEOUTS * view.settings.election_timeout_ms * 1000
+}

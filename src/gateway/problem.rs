@@ -1,0 +1,54 @@
+//! Why a gateway cannot use a member or a seed, and what its operator can do about that.
+
+use super::knowledge::Foreign;
+use crate::link::client::{CallError, Cause, ErrorCode};
+use crate::model::settings::Settings;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Problem {
+    /// A call has failed on a connection that has never had an answer.
+    NoContact(CallError),
+    /// A later call has failed.
+    Lost(CallError),
+    Foreign(Foreign),
+    NoLeader,
+    LoginUnconfirmed,
+}
+
+impl Problem {
+    /// Whether `other` needs no line of its own in the log. The text of a timeout differs each time.
+    pub fn is_like(&self, other: &Problem) -> bool {
+        match (self, other) {
+            (Problem::NoContact(own), Problem::NoContact(other)) => own.cause == other.cause,
+            _ => self == other,
+        }
+    }
+
+    /// The text follows the address.
+    pub fn describe(&self, settings: &Settings) -> String {
+        match self {
+            Problem::NoContact(error) if error.cause == Cause::Disconnected && !settings.tls_enabled => {
+                format!("{error}. If that is a port for TLS, set raft.tls-enabled yes")
+            }
+            Problem::NoContact(error) | Problem::Lost(error) => match error.code() {
+                Some(ErrorCode::WrongPort) => format!("{error}. In raft.seeds, name a member's port for clients"),
+                Some(ErrorCode::UnknownCommand) => {
+                    "it runs a release before 0.4, or a server without the module: upgrade it, or correct the host and \
+                     port in raft.seeds"
+                        .into()
+                }
+                Some(ErrorCode::NoAuth | ErrorCode::NoPerm) => {
+                    format!("{error} Check raft.cluster-user, which needs +raft.tap, and raft.cluster-password")
+                }
+                _ => error.to_string(),
+            },
+            Problem::Foreign(Foreign::Name(text)) => format!("it {text}"),
+            Problem::Foreign(Foreign::History) => {
+                "it belongs to another cluster than before, or to a restored one: restart this gateway if that is meant"
+                    .into()
+            }
+            Problem::NoLeader => "it has no leader".into(),
+            Problem::LoginUnconfirmed => "no leader has confirmed a login there".into(),
+        }
+    }
+}

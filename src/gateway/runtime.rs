@@ -1,0 +1,198 @@
+//! The threads of a gateway. They pass events to the [`Machine`] and carry its effects out, and decide nothing.
+
+use super::{Answer, Call, Effect, Event, Line, Machine, View};
+use crate::link::client::{CallError, Client, Connection, Transport};
+use crate::link::Forwarded;
+use crate::model::bridge::{self, Bridge, ToMain, ToNode};
+use crate::model::clock;
+use crate::model::errors::GATEWAY;
+use crate::model::settings::Settings;
+use crate::model::shared_config::FromServer;
+use crate::model::tap::{self, Listens};
+use crate::threads;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+/// How often a call of each [`Line`] checks whether it is still wanted. The tap line always waits, and is rarely closed
+/// during a call.
+const POLL: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(10)];
+const MAIN_THREAD_POLL: Duration = Duration::from_micros(200);
+/// The timer sleeps for no longer, also without a deadline.
+const MAX_SLEEP_US: u64 = 60_000_000;
+const NO_PANIC: &str = "a panic ends the process";
+
+/// What the thread of a line does next, in this order.
+#[derive(Default)]
+struct Work {
+    closes: bool,
+    call: Option<Call>,
+}
+
+#[derive(Default)]
+struct Worker {
+    work: Mutex<Work>,
+    has_work: Condvar,
+    /// The number of the call whose answer is wanted, or 0.
+    wanted: AtomicU64,
+}
+
+impl Worker {
+    fn call(&self, call: Call) {
+        self.wanted.store(call.number, Ordering::SeqCst);
+        self.work.lock().expect(NO_PANIC).call = Some(call);
+        self.has_work.notify_one();
+    }
+
+    fn close(&self) {
+        self.wanted.store(0, Ordering::SeqCst);
+        *self.work.lock().expect(NO_PANIC) = Work { closes: true, call: None };
+        self.has_work.notify_one();
+    }
+
+    fn await_work(&self) -> Work {
+        let is_idle = |work: &mut Work| !work.closes && work.call.is_none();
+        let mut work = self.has_work.wait_while(self.work.lock().expect(NO_PANIC), is_idle).expect(NO_PANIC);
+        std::mem::take(&mut *work)
+    }
+}
+
+pub struct Gateway {
+    bridge: Arc<Bridge>,
+    settings: fn() -> Arc<Settings>,
+    /// Effects are carried out under this lock, so that they keep their order.
+    machine: Mutex<Machine>,
+    has_earlier_deadline: Condvar,
+    /// One for each [`Line`].
+    workers: [Worker; 2],
+    /// Apart from `machine`, which the main thread must not wait for.
+    listens: Mutex<Listens>,
+}
+
+impl Gateway {
+    pub fn start(bridge: Arc<Bridge>, settings: fn() -> Arc<Settings>) -> Result<Arc<Gateway>, String> {
+        let origin =
+            getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"))?;
+        bridge.receipts.set_origin(origin);
+        let gateway = Arc::new(Gateway {
+            bridge,
+            settings,
+            machine: Mutex::new(Machine::new(origin)),
+            has_earlier_deadline: Condvar::new(),
+            workers: Default::default(),
+            listens: Mutex::default(),
+        });
+        gateway.step(Event::Start);
+        let (tapping, confirming, timing) = (gateway.clone(), gateway.clone(), gateway.clone());
+        threads::spawn("raft-tap", move || tapping.run_line(Line::Tap))?;
+        threads::spawn("raft-logins", move || confirming.run_line(Line::Logins))?;
+        threads::spawn("raft-gateway", move || timing.run_timer())?;
+        Ok(gateway)
+    }
+
+    /// Says what the server's subscribers may want. Call it before the server answers a subscription (A6).
+    pub fn set_listens(&self, listens: Listens) {
+        *self.listens.lock().expect(NO_PANIC) = listens;
+    }
+
+    /// Takes what the main thread would ask of a node. Returns `false` if the request is handled as without a node.
+    pub fn on_request(&self, request: &ToNode) -> bool {
+        match request {
+            ToNode::Sharing(FromServer::Confirm(request)) => self.step(Event::ConfirmLogins(*request)),
+            ToNode::Admin { ticket, .. } => {
+                self.bridge.answer(*ticket, bridge::Answer::Refused(GATEWAY.into()))
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Takes a report of the forwarding links, and passes it on if it is for the main thread.
+    pub fn on_forwarded(&self, report: Forwarded) {
+        let event = Event::of_forwarded(&report);
+        if !matches!(event, Event::Probed { .. }) {
+            self.bridge.tell_main(ToMain::Forwarded(report));
+        }
+        self.step(event);
+    }
+
+    fn step(&self, event: Event) {
+        let settings = (self.settings)();
+        let mut machine = self.machine.lock().expect(NO_PANIC);
+        let (listens, origin) = (*self.listens.lock().expect(NO_PANIC), self.bridge.receipts.origin());
+        let deadline_us = machine.deadline_us();
+        for effect in
+            machine.step(&View { now_us: clock::now_us(), settings: &settings, listens, origin }, event)
+        {
+            match effect {
+                Effect::Call(call) => self.workers[call.line as usize].call(call),
+                Effect::Close(line) => self.workers[line as usize].close(),
+                Effect::TellLinks(request) => self.bridge.tell_raft(request),
+                Effect::Publish(status) => self.bridge.publish(status),
+                Effect::TellMain(message) => self.bridge.tell_main(message),
+                Effect::TellLogged(logged) => self.bridge.tell_logged(logged),
+            }
+        }
+        if machine.deadline_us() < deadline_us {
+            self.has_earlier_deadline.notify_one();
+        }
+    }
+
+    fn run_timer(&self) {
+        loop {
+            let machine = self.machine.lock().expect(NO_PANIC);
+            let sleep_us = machine.deadline_us().saturating_sub(clock::now_us()).min(MAX_SLEEP_US);
+            drop(self.has_earlier_deadline.wait_timeout(machine, Duration::from_micros(sleep_us)));
+            self.step(Event::Tick);
+        }
+    }
+
+    fn run_line(&self, line: Line) {
+        let mut connection = None;
+        loop {
+            let Work { closes, call } = self.workers[line as usize].await_work();
+            if closes {
+                connection = None;
+            }
+            if let Some(call) = call {
+                let result = self.call(&mut connection, &call);
+                self.step(Event::Answered { number: call.number, result });
+            }
+        }
+    }
+
+    fn call(&self, connection: &mut Option<Connection>, call: &Call) -> Result<Answer, CallError> {
+        if call.awaits_main_thread {
+            self.await_main_thread();
+        }
+        let timeout = Duration::from_micros(call.timeout_us);
+        let connection = match connection {
+            Some(connection) => connection,
+            None => connection.insert(self.client(timeout)?.connect_and_log_in(&call.address)?),
+        };
+        let arguments = call.question.encode();
+        let words = [tap::COMMAND].into_iter().chain(arguments.iter().map(String::as_str)).map(str::as_bytes);
+        connection.send(&words.collect::<Vec<_>>(), timeout)?;
+        let is_wanted = || self.workers[call.line as usize].wanted.load(Ordering::SeqCst) == call.number;
+        let timeout = timeout + Duration::from_micros(call.question.wait_us);
+        Answer::of_reply(&connection.receive(timeout, POLL[call.line as usize], &is_wanted)?)
+    }
+
+    fn client(&self, timeout: Duration) -> Result<Client, CallError> {
+        let encryption =
+            self.bridge.encryption().ok_or_else(|| CallError::permanent("this server is stopping"))?;
+        Ok(Client {
+            tls: encryption.required().cloned(),
+            credentials: (self.settings)().credentials()?,
+            timeout,
+        })
+    }
+
+    fn await_main_thread(&self) {
+        let number = self.bridge.answered() + 1;
+        self.bridge.ping(number);
+        while self.bridge.answered() < number {
+            std::thread::sleep(MAIN_THREAD_POLL);
+        }
+    }
+}
