@@ -10,6 +10,7 @@ use super::load::{Load, Report};
 use super::ports::peer_port;
 use super::proxy::{Fault, Proxy};
 use super::server::{mixed_in, Server, Setup};
+use super::wait::poll;
 use super::wire::{encode, Connection, Value};
 use super::{holds_within, wait_for, PATIENCE};
 
@@ -240,9 +241,7 @@ impl Cluster {
     /// # Errors
     /// When the node does not answer within two seconds, or says that it is busy.
     pub fn try_info(&self, node: usize) -> io::Result<Info> {
-        let mut connection = Connection::open(self.port(node))?;
-        connection.set_timeout(Duration::from_secs(2))?;
-        match connection.call(&["INFO", "raft"])? {
+        match poll(self.port(node), &["INFO", "raft"])? {
             Value::Error(error) => Err(io::Error::other(error)),
             reply => Ok(parse_info(&reply.text())),
         }

@@ -30,12 +30,13 @@ mod proxy;
 mod require;
 mod server;
 pub mod strict;
+mod wait;
 mod watchdog;
 mod wire;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use client::{Client, Failure};
 pub use deployment::Deployment;
@@ -49,6 +50,7 @@ pub use server::{
     can_mount, fetched_server, mixed_in, module_library, preferred_server, redis_server, server_name,
 };
 pub use server::{Account, Server, Setup};
+pub use wait::{holds_within, wait_for};
 pub use watchdog::{serial, Serial};
 pub use wire::{encode, Connection, Value};
 
@@ -59,29 +61,6 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The root of the checkout.
 fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/cluster")
-}
-
-/// Waits until `condition` holds, asking every 10 ms.
-///
-/// # Panics
-/// After `timeout`, or after [`PATIENCE`] if that is longer, naming `what` was waited for.
-pub fn wait_for(what: &str, timeout: Duration, condition: impl FnMut() -> bool) {
-    let timeout = timeout.max(PATIENCE);
-    assert!(holds_within(timeout, condition), "timed out after {timeout:?} waiting for: {what}");
-}
-
-/// Whether `condition` comes to hold within `timeout`.
-pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + timeout;
-    loop {
-        if condition() {
-            return true;
-        }
-        if Instant::now() >= deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// A script that keeps its server busy for so much processor time, and then runs `then`. The wall clock would not do: it stands still

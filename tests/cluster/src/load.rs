@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -44,38 +44,70 @@ struct Account {
     push_unknown: BTreeSet<i64>,
 }
 
+/// The pause after each command of a load that the test does not wait for.
+const BACKGROUND_PAUSE: Duration = Duration::from_millis(20);
+/// How long full speed outlasts a wait. Tests inject their faults right after a wait, and those must meet commands in flight.
+const BURST: Duration = Duration::from_millis(300);
+
+/// What a test and its workers share.
+struct Shared {
+    stop: AtomicBool,
+    answered: AtomicU64,
+    /// The pause after each command, if the test has chosen one.
+    fixed_pause: Option<Duration>,
+    last_awaited: Mutex<Instant>,
+}
+
+impl Shared {
+    fn pause(&self) -> Duration {
+        match self.fixed_pause {
+            Some(pause) => pause,
+            None if self.last_awaited.lock().expect("no panic").elapsed() < BURST => Duration::ZERO,
+            None => BACKGROUND_PAUSE,
+        }
+    }
+}
+
 /// Running workers.
 pub struct Load {
-    stop: Arc<AtomicBool>,
-    answered: Arc<AtomicU64>,
+    shared: Arc<Shared>,
     workers: Vec<JoinHandle<Account>>,
 }
 
 impl Load {
-    /// Starts `count` workers against the servers at `ports`.
+    /// Starts `count` workers against the servers at `ports`. They run at full speed while the test waits for their
+    /// answers, and for 300 ms afterwards. At other times each sends at most 50 commands a second.
     pub fn start(ports: &[u16], count: usize) -> Self {
-        Self::start_paced(ports, count, Duration::ZERO)
+        Self::spawn(ports, count, None)
     }
 
-    /// Like [`start`](Self::start), with a pause after each command.
+    /// Like [`start`](Self::start), with the same pause after each command at all times. It may be zero.
     pub fn start_paced(ports: &[u16], count: usize, pause: Duration) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let answered = Arc::new(AtomicU64::new(0));
+        Self::spawn(ports, count, Some(pause))
+    }
+
+    fn spawn(ports: &[u16], count: usize, fixed_pause: Option<Duration>) -> Self {
+        let shared = Arc::new(Shared {
+            stop: AtomicBool::new(false),
+            answered: AtomicU64::new(0),
+            fixed_pause,
+            last_awaited: Mutex::new(Instant::now()),
+        });
         let workers = (0..count)
             .map(|worker| {
-                let (stop, answered) = (Arc::clone(&stop), Arc::clone(&answered));
+                let shared = Arc::clone(&shared);
                 let mut client = Client::new(ports.to_vec());
                 // Leaders stand still under it, and a command of unknown outcome is accounted for.
                 client.reply_timeout = Duration::from_secs(3);
-                std::thread::spawn(move || work(worker, client, pause, &stop, &answered))
+                std::thread::spawn(move || work(worker, client, &shared))
             })
             .collect();
-        Self { stop, answered, workers }
+        Self { shared, workers }
     }
 
     /// Commands answered so far.
     pub fn answered(&self) -> u64 {
-        self.answered.load(Ordering::Relaxed)
+        self.shared.answered.load(Ordering::Relaxed)
     }
 
     /// Waits for `count` more answers.
@@ -84,7 +116,10 @@ impl Load {
     /// When they do not come.
     pub fn wait_for_more(&self, count: u64) {
         let goal = self.answered() + count;
-        wait_for("the load to go on", PATIENCE, || self.answered() >= goal);
+        wait_for("the load to go on", PATIENCE, || {
+            *self.shared.last_awaited.lock().expect("no panic") = Instant::now();
+            self.answered() >= goal
+        });
     }
 
     /// Waits for a condition that the load brings about, such as a snapshot. A slow machine first gets the time for
@@ -108,7 +143,7 @@ impl Load {
     /// # Panics
     /// When a worker has failed.
     pub fn stop(mut self) -> Report {
-        self.stop.store(true, Ordering::Relaxed);
+        self.shared.stop.store(true, Ordering::Relaxed);
         let workers = std::mem::take(&mut self.workers);
         Report {
             accounts: workers.into_iter().map(|worker| worker.join().expect("a worker failed")).collect(),
@@ -118,20 +153,14 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.shared.stop.store(true, Ordering::Relaxed);
     }
 }
 
-fn work(
-    worker: usize,
-    mut client: Client,
-    pause: Duration,
-    stop: &AtomicBool,
-    answered: &AtomicU64,
-) -> Account {
+fn work(worker: usize, mut client: Client, shared: &Shared) -> Account {
     let mut account = Account { worker, ..Account::default() };
     let mut number = 0_i64;
-    while !stop.load(Ordering::Relaxed) {
+    while !shared.stop.load(Ordering::Relaxed) {
         number += 1;
         let known = match number % 4 {
             0 => count(&mut client, &mut account.counter, &["INCR", COUNTER]),
@@ -139,8 +168,8 @@ fn work(
             2 => set(&mut client, &mut account, number),
             _ => push(&mut client, &mut account, number),
         };
-        answered.fetch_add(u64::from(known), Ordering::Relaxed);
-        std::thread::sleep(pause);
+        shared.answered.fetch_add(u64::from(known), Ordering::Relaxed);
+        std::thread::sleep(shared.pause());
     }
     account
 }

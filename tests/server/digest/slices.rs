@@ -152,8 +152,10 @@ fn writes_and_changes_of_leader_raise_no_alarm_and_a_wrong_node_is_repaired() {
         let leader = cluster.leader();
         let rounds = cluster.number(leader, "raft_digest_rounds");
         wait_for("rounds under writes", PATIENCE, || {
-            number += 1;
-            assert_eq!(client.repeat(&["EVAL", churn, "0", &number.to_string()]).integer(), 1);
+            for _ in 0..3 {
+                number += 1;
+                assert_eq!(client.repeat(&["EVAL", churn, "0", &number.to_string()]).integer(), 1);
+            }
             cluster.number(leader, "raft_digest_rounds") >= rounds + 2
         });
         cluster.transfer_from(leader);
