@@ -1,32 +1,55 @@
 //! Ports for servers: the client port and the peer port, 10,000 above it, must both be free.
+//!
+//! The port of a killed server looks free, although the server will return. So that tests in other processes do not take
+//! it, a process reserves a block of ports by binding the first one for UDP.
 
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::collections::VecDeque;
+use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// Distance of the peer port from the client port.
 const PEER_PORT_OFFSET: u16 = 10_000;
-/// Client ports are taken from here; with the peer ports this stays below Linux' ephemeral ports (32768).
+/// Client ports are taken from here. They lie between the client ports and the peer ports of the scripts (6379 to 9999),
+/// and their own peer ports lie below Linux' ephemeral ports (32768).
 const FIRST_PORT: u16 = 10_100;
-const PORT_COUNT: u32 = 12_000;
+const PORT_COUNT: u32 = 6_000;
+const BLOCK: u32 = 20;
+/// Older blocks are given back, so that a long run leaves ports to other processes.
+const KEPT_BLOCKS: usize = 20;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+struct Ports {
+    /// How many ports this process has passed.
+    passed: u32,
+    reservations: VecDeque<UdpSocket>,
+}
+
+static PORTS: Mutex<Ports> = Mutex::new(Ports { passed: 0, reservations: VecDeque::new() });
 
 /// A port such that it and the port 10,000 above it can be bound now, different for every call.
 ///
 /// # Panics
 /// When no such pair is found.
 pub fn free_port() -> u16 {
-    let start = std::process::id().wrapping_mul(97);
+    let start = std::process::id() % PORT_COUNT * 97 * BLOCK;
+    let mut ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..PORT_COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let offset = start.wrapping_add(step) % PORT_COUNT;
+        let offset = (start + ports.passed) % PORT_COUNT;
         let port = FIRST_PORT + u16::try_from(offset).expect("the range is below 65,536");
+        if offset.is_multiple_of(BLOCK) {
+            let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)) else {
+                ports.passed += BLOCK;
+                continue;
+            };
+            ports.reservations.push_front(reservation);
+            ports.reservations.truncate(KEPT_BLOCKS);
+        }
+        ports.passed += 1;
         if is_free(port) && is_free(port + PEER_PORT_OFFSET) {
             return port;
         }
     }
-    panic!("no pair of free ports between {FIRST_PORT} and 32,100");
+    panic!("no pair of free ports among the {PORT_COUNT} from {FIRST_PORT} on");
 }
 
 /// Whether 127.0.0.1:`port` can be bound now.
