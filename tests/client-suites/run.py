@@ -19,8 +19,6 @@ HERE = Path(__file__).resolve().parent
 KINDS = ["leader", "follower"]
 # Everything in the namespace of processes ends with this program.
 UNSHARE = ["setpriv", "--pdeathsig=KILL", "unshare", "--map-root-user", "--net", "--pid", "--kill-child"]
-# With more differences than this in a unit, they do not come from the load of the machine.
-MOST_TRIED_ALONE = 8
 
 
 @dataclass(frozen=True)
@@ -47,12 +45,11 @@ def known_differences():
     return known
 
 
-def trial(unit, kind, only=(), attempt=1):
+def trial(unit, kind):
     """Returns whether each test has passed, by its whole name."""
-    directory = TARGET / "logs" / unit / f"{kind}-{attempt}"
+    directory = TARGET / "logs" / unit / kind
     directory.mkdir(parents=True)
-    tests = [name.removeprefix(f"{unit}: ") for name in only]
-    command = [*UNSHARE, sys.executable, HERE / "trial.py", *unit.split("/"), kind, directory, *tests]
+    command = [*UNSHARE, sys.executable, HERE / "trial.py", *unit.split("/"), kind, directory]
     outcome = json.loads(subprocess.check_output(command))
     if outcome["ended"]:
         sys.exit(f"FAILED: the servers at {outcome['ended']} have ended: see {directory}")
@@ -65,22 +62,13 @@ def passed(results):
     return {name for name, has_passed in results.items() if has_passed}
 
 
-def try_again(unit, kind, names):
-    """Returns the tests that pass on fresh servers. Some depend on times, and one that fails may leave settings behind."""
-    again = passed(trial(unit, kind, sorted(names), 2)) & names if names else set()
-    if len(names - again) <= MOST_TRIED_ALONE:
-        for attempt, name in enumerate(sorted(names - again), 3):
-            again |= passed(trial(unit, kind, [name], attempt)) & {name}
-    return again
-
-
 def compare(unit, options, known, counts, used):
     """Returns the differences that are not known."""
     shutil.rmtree(TARGET / "logs" / unit, ignore_errors=True)
     with ThreadPoolExecutor() as pool:
         plain, *others = map(passed, pool.map(lambda kind: trial(unit, kind), ["plain", *options.server]))
     suite, name = unit.split("/")
-    if not plain and name in SUITES[suite].units and not list((TARGET / "logs" / unit).glob("plain-1/report.*")):
+    if not plain and name in SUITES[suite].units and not list((TARGET / "logs" / unit).glob("plain/report.*")):
         sys.exit(f"FAILED: {unit} did not run: see {TARGET / 'logs' / unit}")
     counts[suite, "plain"] += len(plain)
     failures = []
@@ -88,11 +76,10 @@ def compare(unit, options, known, counts, used):
         listed = {(one, name) for one in known for name in plain - ours if one.covers(kind, name)}
         used.update(one for one, _ in listed)
         new = plain - ours - {name for _, name in listed}
-        again = try_again(unit, kind, new) if options.retry else set()
         for name in sorted(new):
-            print(f"  {kind} {'passes at another try' if name in again else 'fails'} {name}")
-        counts[suite, kind] += len(plain & ours | again)
-        failures += [f"{kind}: {name}" for name in sorted(new - again)]
+            print(f"  {kind} fails {name}")
+        counts[suite, kind] += len(plain & ours)
+        failures += [f"{kind}: {name}" for name in sorted(new)]
     if plain:
         print(f"{unit}: " + ", ".join(str(len(plain & ours)) for ours in others) + f" of {len(plain)}", flush=True)
     return failures
@@ -107,7 +94,7 @@ def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/client-suites.sh", description=__doc__)
     parser.add_argument("patterns", nargs="*", metavar="unit", help=f"some of {', '.join(units)}; by default all")
     parser.add_argument("--server", action="append", choices=KINDS, help="what to compare with the plain server; by default both")
-    parser.add_argument("--no-retry", dest="retry", action="store_false", help="do not try a new difference again")
+    parser.add_argument("--no-retry", action="store_true", help=argparse.SUPPRESS)  # still accepted; no test is repeated
     options = parser.parse_args()
     for pattern in options.patterns:
         if not any(fnmatch(unit, pattern) for unit in units):

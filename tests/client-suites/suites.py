@@ -6,7 +6,6 @@ cloud service, or test the library against mocks.
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -56,14 +55,13 @@ class RedisPy:
         subprocess.check_call([*pip, "install", *tools])
         stamp.write_text(wanted)
 
-    def run(self, unit, only, directory, _server_version):
+    def run(self, unit, directory, _server_version):
         """Returns whether each test that was not skipped has passed."""
         file = "tests/" + f"test_{unit}.py".replace("test_async-", "test_asyncio/test_")
         report, url = directory / "report.xml", f"redis://localhost:{PORT}/0"
         command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--tb=short", f"--junit-xml={report}"]
         command += [f"--redis-url={url}", f"--redis-mod-url={url}", "-m", "not onlycluster and not replica and not ssl"]
-        command += ["--timeout=120"]
-        command += [f"{file}::{test}" for test in only] or [file]
+        command += ["--timeout=120", file]
         run_tests(command, self.source, {"PYTHONPATH": str(self.home / "tools")}, directory / "tests.log")
         results = {}
         for case in ElementTree.parse(report).iter("testcase") if report.exists() else []:
@@ -100,14 +98,13 @@ class GoRedis:
         source = json.loads(subprocess.check_output(download, cwd=TARGET))["Dir"]
         subprocess.check_call(["go", "test", "-c", "-vet=off", "-o", self.program], cwd=source)
 
-    def run(self, unit, only, directory, server_version):
+    def run(self, unit, directory, server_version):
         """Returns whether each test that was not skipped has passed."""
         report = directory / "report.json"
         command = [self.program, "-test.run=^TestGinkgoSuite$", "-ginkgo.seed=1", "-ginkgo.no-color"]
         command += [f"-ginkgo.json-report={report}", f"-ginkgo.focus-file=/{unit}_test.go$"]
         # These dial other addresses, and no server.
         command += ["-ginkgo.skip=Dialer connection timeouts"]
-        command += ["-ginkgo.focus=" + re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", test) + "$" for test in only]
         # With RE_CLUSTER the suite expects one server, and no Sentinels or Redis Cluster beside it.
         run_tests(command, directory, {"RE_CLUSTER": "true", "REDIS_VERSION": server_version}, directory / "tests.log")
         results = {}

@@ -1,7 +1,7 @@
 """Starts fresh servers and runs one unit of a suite against them. The suites have port 6379 built in and flush what they find
 there, so run.py gives this program a network namespace of its own.
 
-Arguments: the suite, the unit, the kind of server, a directory, and the tests to run if not all. It prints the results as JSON.
+Arguments: the suite, the unit, the kind of server, and a directory. It prints the results as JSON.
 """
 
 import contextlib
@@ -55,7 +55,7 @@ def form(ports):
     call(PORT, "DBSIZE")
 
 
-def main(suite, unit, kind, directory, *only):
+def main(suite, unit, kind, directory):
     if [name for _, name in socket.if_nameindex() if subprocess.check_output(["ip", "link", "show", name, "up"])]:
         sys.exit("this is no new network namespace: use scripts/client-suites.sh")
     subprocess.check_call(["ip", "link", "set", "lo", "up"])
@@ -74,7 +74,7 @@ def main(suite, unit, kind, directory, *only):
         results = {}
         if needed <= {module[1] for module in call(PORT, "MODULE LIST")}:
             version = ".".join(info(PORT, "server")["redis_version"].split(".")[:2])
-            results = suite.run(unit, only, directory, version)
+            results = suite.run(unit, directory, version)
         ended = [port for port, server in servers.items() if server.poll() is not None]
     print(json.dumps({"results": results, "ended": ended}))
 
