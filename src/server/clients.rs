@@ -32,8 +32,9 @@ pub struct Transaction {
 
 impl Transaction {
     pub fn add(&mut self, class: Class, shows: Shows) {
-        self.has_data |= matches!(class, Class::Read | Class::Write | Class::Blocking { .. });
-        self.writes |= class.writes();
+        self.has_data |=
+            matches!(class, Class::Read | Class::Write | Class::Blocking { .. } | Class::Publish);
+        self.writes |= class.writes() || class == Class::Publish;
         self.shows = self.shows.max(shows);
     }
 }

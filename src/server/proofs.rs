@@ -36,6 +36,7 @@ const SHOW_NOTHING: [&[&str]; 5] = [
         "shutdown",
     ],
     // Messages are not part of the dataset. What a listener is sent later is the subject of `hears` and `message`.
+    // The reply to a forwarded or queued message waits all the same (D6).
     &[
         "publish",
         "spublish",

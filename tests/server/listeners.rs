@@ -1,5 +1,7 @@
 //! Clients that only listen are disconnected by a node that has nothing more to tell them.
 
+mod delivery;
+
 use cluster::{
     free_port, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, CALM, PATIENCE,
 };

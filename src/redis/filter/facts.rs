@@ -35,6 +35,7 @@ pub fn is(
         Fact::RunsScript => state.context.runs_script(),
         Fact::IsBehind => state.bridge.is_behind(),
         Fact::IsQueuing => client.is_some_and(api::is_in_transaction),
+        Fact::IsNode => client.is_some_and(|id| state.forwarding.nodes.has(id)),
         Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted | Fact::IsWithheld => false,
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),

@@ -23,6 +23,7 @@
 //! * D4: A transaction is all or nothing. The module refuses none of its commands later than the server queues it, and
 //!   nothing of an aborted one is executed.
 //! * D5: A command that the check of its slot does not let pass is never left to the server.
+//! * D6: The reply to a message waits for its commit, unless the leader's own client has sent it outside a transaction.
 
 pub mod blocking;
 pub mod local;
@@ -78,6 +79,8 @@ pub enum Fact {
     IsQueuing,
     /// Forwarding claims the command: see [`super::forwarding`].
     IsForwarded,
+    /// The client is a node or a gateway that forwards commands.
+    IsNode,
     /// The module refuses the command with these words, whoever sends it.
     IsUnsupported,
     /// The client's user lacks a right to the command.
@@ -225,8 +228,14 @@ fn route(command: &Known, admits: Admits, is: impl Fn(Fact) -> bool) -> Verdict 
         Class::Read | Class::Write | Class::Blocking { .. } => data(command, admits, is),
         Class::Wait => WRAPS,
         Class::Transaction if command.takes_job && is(Fact::IsWithheld) => WRAPS,
-        // Nothing waits for a message, so nothing else would slow down a client that fills the stream with them.
+        // Nothing waits for a plain message, so nothing else would slow down a client that fills the stream with them.
         Class::Publish if admits.is_open() && (is(Fact::IsBehind) || is(Fact::IsPaused)) => WRAPS,
+        // D6. While no majority can write, the wrapper or `EXEC` refuses the message.
+        Class::Publish if is(Fact::IsQueuing) => Verdict::Queues(Shows::Anything),
+        Class::Publish if is(Fact::IsNode) => match admits {
+            Admits::All => Verdict::Native(Shows::Anything),
+            _ => WRAPS,
+        },
         // Behind the seal the command waits. Redis 7.0 filters it again afterwards. Newer servers do not, so it must
         // already be wrapped in case another node leads by then.
         Class::Transaction if !(admits.is_open() || admits.leads() && !is(Fact::ShowsSenders)) => WRAPS,

@@ -128,7 +128,12 @@ fn check_arrival(
     };
     check(!client.is_aborted() || !known.class.is_data(), "D4")?;
     check(!(is(Fact::IsStopped) || is_data && is(Fact::IsAdapted)), "D5")?;
-    let is_queuing = queues && known.shows != Shows::Nothing && is(Fact::IsQueuing);
+    let is_message = known.class == Class::Publish;
+    let is_queuing = queues && (known.shows != Shows::Nothing || is_message) && is(Fact::IsQueuing);
+    if is_message {
+        check((shows == Shows::Anything) == (is_queuing || is(Fact::IsNode)), "D6")?;
+        check(admits == Admits::All || is_queuing || !is(Fact::IsNode), "D6")?;
+    }
     check(shows >= known.shows && matches!(verdict, Verdict::Queues(_)) == is_queuing, "D1")?;
     if !is_data {
         return Ok(());
