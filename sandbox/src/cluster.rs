@@ -20,8 +20,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// For all servers. On a busy test machine an election may take longer than commands wait by default.
 const COMMON_SETTINGS: &str = "save \"\"\nraft.leader-wait-ms 10s\n";
 /// Those of a new installation, with small files.
-const NODE_SETTINGS: &str =
-    "bind 127.0.0.1\nraft.follower-proxy yes\nraft.share-config yes\nraft.log-segment-size 4mb\n";
+const NODE_SETTINGS: &str = "raft.follower-proxy yes\nraft.share-config yes\nraft.log-segment-size 4mb\n";
 
 pub struct Cluster<'s> {
     // Fields are dropped in this order: the servers end before their files are removed.
@@ -50,11 +49,15 @@ impl<'s> Cluster<'s> {
         let seeds = node_ports().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
         let common =
             format!("loadmodule {}\nraft.seeds {seeds}\n{COMMON_SETTINGS}", quoted(&programs.module));
-        let prepare =
-            |port, own: &str| Server::prepare(port, directory.path(), &recipe, &(common.clone() + own));
-        let node = |port| prepare(port, &format!("{NODE_SETTINGS}raft.addr 127.0.0.1:{port}\n"));
+        let prepare = |port, addresses, own: &str| {
+            Server::prepare(port, addresses, directory.path(), &recipe, &(common.clone() + own))
+        };
+        let node = |port| {
+            prepare(port, vec![ports::LOOPBACK], &format!("{NODE_SETTINGS}raft.addr 127.0.0.1:{port}\n"))
+        };
         let nodes = node_ports().map(node).collect::<Result<_>>()?;
-        let gateway = prepare(port, &gateway_settings(arguments.bind))?;
+        let gateway =
+            prepare(port, ports::gateway_addresses(arguments.bind), &gateway_settings(arguments.bind))?;
         let mut cluster = Self { gateway, nodes, directory, bind: arguments.bind, signals };
 
         cluster.nodes[0].start()?;
@@ -288,10 +291,9 @@ fn bring_back(server: &mut Server, check_ports: impl FnOnce(u16) -> Result<()>) 
 }
 
 fn gateway_settings(bind: Option<IpAddr>) -> String {
-    let addresses: Vec<_> = ports::gateway_addresses(bind).iter().map(IpAddr::to_string).collect();
     // A client of a container's published port comes from another address, which protected mode would refuse.
     let protected = if bind.is_some_and(|address| !address.is_loopback()) { "no" } else { "yes" };
-    format!("raft.gateway yes\nbind {}\nprotected-mode {protected}\n", addresses.join(" "))
+    format!("raft.gateway yes\nprotected-mode {protected}\n")
 }
 
 /// A path as one word of a configuration file.

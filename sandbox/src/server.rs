@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -31,6 +31,7 @@ pub struct Recipe {
 
 pub struct Server {
     pub port: u16,
+    addresses: Vec<IpAddr>,
     directory: PathBuf,
     recipe: Recipe,
     /// `None` before the start and after a kill.
@@ -39,16 +40,22 @@ pub struct Server {
 
 impl Server {
     /// Makes its directory below `parent`, with `settings` as the configuration.
-    pub fn prepare(port: u16, parent: &Path, recipe: &Recipe, settings: &str) -> Result<Self> {
+    pub fn prepare(
+        port: u16,
+        addresses: Vec<IpAddr>,
+        parent: &Path,
+        recipe: &Recipe,
+        settings: &str,
+    ) -> Result<Self> {
         let (directory, password) = (parent.join(port.to_string()), &recipe.password);
         let text = format!(
-            "{settings}port {port}\nuser {USER} on >{password} ~* &* +@all\n\
+            "{settings}user {USER} on >{password} ~* &* +@all\n\
              raft.cluster-user {USER}\nraft.cluster-password {password}\n"
         );
         let written =
             fs::create_dir(&directory).and_then(|()| fs::write(directory.join(CONFIGURATION), text));
         written.map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-        Ok(Self { port, directory, recipe: recipe.clone(), process: None })
+        Ok(Self { port, addresses, directory, recipe: recipe.clone(), process: None })
     }
 
     pub fn start(&mut self) -> Result<()> {
@@ -57,6 +64,11 @@ impl Server {
             let log = File::options().create(true).append(true).open(self.directory.join(LOG))?;
             let mut command = Command::new(&self.recipe.program);
             command.arg(self.directory.join(CONFIGURATION)).args(&self.recipe.arguments);
+            // These come last, so that they override a file that the user's arguments include.
+            command
+                .args(["--port", &self.port.to_string(), "--daemonize", "no", "--dir"])
+                .arg(&self.directory);
+            command.arg("--bind").args(self.addresses.iter().map(IpAddr::to_string));
             command.current_dir(&self.directory).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             Process::spawn(&mut command)
         };

@@ -17,8 +17,14 @@ pub struct Signals {
 
 impl Signals {
     /// From now on these signals do not end the process. Blocked signals also reach pid 1 of a container.
+    ///
+    /// Linux queues a blocked signal even if it is ignored, so SIGHUP is left alone under `nohup`. SIGINT is always caught,
+    /// because a shell makes every background job of a script ignore it.
     pub fn catch() -> Result<Self> {
-        let set = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP]);
+        let mut set = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+        if !is_ignored(Signal::SIGHUP) {
+            set.add(Signal::SIGHUP);
+        }
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let queue = set.thread_block().and_then(|()| SignalFd::with_flags(&set, flags));
         let queue = queue.map_err(|error| format!("cannot catch signals: {error}"))?;
@@ -51,4 +57,11 @@ impl Signals {
         }
         false
     }
+}
+
+fn is_ignored(signal: Signal) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal as i32 - 1)) != 0)
 }

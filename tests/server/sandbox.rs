@@ -346,6 +346,41 @@ fn the_example_for_pytest_passes() {
     home.assert_nothing_is_left();
 }
 
+#[test]
+fn the_fixture_stops_its_sandbox_when_pytest_is_killed() {
+    let _serial = serial(seconds(180));
+    let home = Home::new();
+    fs::write(home.path("conftest.py"), include_str!("../../examples/pytest/conftest.py")).unwrap();
+    fs::write(home.path("test_kill.py"), "import os\ndef test(sandbox): os.kill(os.getpid(), 9)\n").unwrap();
+    let (code, printed) =
+        outcome(home.command("/usr/bin/python3").args(["-B", "-m", "pytest", "test_kill.py"]));
+    assert_eq!(code, None, "{printed}");
+    wait_for("the sandbox to stop", PATIENCE, || home.processes().is_empty() && home.files().is_empty());
+}
+
+#[test]
+fn a_sandbox_under_nohup_survives_sighup() {
+    let _serial = serial(seconds(120));
+    let home = Home::new();
+    let port = port_in(&succeeds(home.command("nohup").args([NAME, "--port", "0", "start", "--nodes", "1"])));
+    home.processes().iter().for_each(|pid| drop(signal("HUP", pid)));
+    // The supervisor may answer one request before it looks for signals.
+    (0..2).for_each(|_| assert_has(&home.run(port, "status"), "leader"));
+    home.run(port, "stop");
+}
+
+#[test]
+fn an_included_file_does_not_move_the_servers() {
+    let _serial = serial(seconds(120));
+    let (home, other_port) = (Home::new(), free_port());
+    let settings = format!("port {other_port}\nbind 127.0.0.2\ndir ..\ndaemonize yes\nhz 17\n");
+    fs::write(home.path("my.conf"), settings).unwrap();
+    let port = port_in(&succeeds(home.sandbox(0, "start --nodes 1 -- --include").arg(home.path("my.conf"))));
+    assert_eq!(Connection::open(port + 1).unwrap().run("CONFIG GET hz").text(), "hz 17");
+    home.run(port, "stop");
+    home.assert_nothing_is_left();
+}
+
 /// What the demo prints when all is built already.
 fn demo(arguments: &[&str]) -> String {
     let _serial = serial(seconds(60));
