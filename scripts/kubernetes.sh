@@ -40,6 +40,7 @@ else
     # It stands for the package of scripts/package.sh, which needs a release build.
     install -D -s "${REDISRAFT_SO:-target/debug/libredisraft.so}" "$work/package/usr/lib/redis/modules/libredisraft.so"
     install -D -s "${RAFTLOG_TOOL:-target/debug/raftlog-tool}" "$work/package/usr/bin/raftlog-tool"
+    install -D -t "$work/package/usr/share/redis-raft" packaging/entrypoint.sh
     mkdir "$work/package/DEBIAN"
     printf '%s\n' 'Package: redis-raft' 'Version: 0' 'Architecture: all' 'Maintainer: none' 'Description: debug build' \
         >"$work/package/DEBIAN/control"

@@ -36,6 +36,39 @@ fn the_package_and_the_image_give_a_running_node_no_other_settings() {
         "the settings of release 0.3.0"
     );
     let image = settings(include_str!("../../../packaging/Containerfile"));
-    let start = r#"ENTRYPOINT ["redis-server", "--loadmodule", "/usr/lib/redis/modules/libredisraft.so"]"#;
+    let start = r#"ENTRYPOINT ["/usr/share/redis-raft/entrypoint.sh", "--loadmodule", "/usr/lib/redis/modules/libredisraft.so"]"#;
     assert!(image.contains(&start) && !image.iter().any(|line| line.starts_with("CMD")));
+}
+
+#[test]
+fn the_image_puts_a_configuration_file_first_and_changes_no_other_arguments() {
+    assert!(include_str!("../../../Cargo.toml").contains(r#"entrypoint.sh", "usr/share/redis-raft/", "755""#));
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name| directory.path().join(name);
+    std::os::unix::fs::symlink("/bin/echo", path("redis-server")).unwrap();
+    for (name, text) in [("plain.conf", "hz 17"), ("raft.conf", NEW), ("outer.conf", "include \"raf*.conf\"")]
+    {
+        std::fs::write(path(name), text).unwrap();
+    }
+    for (given, started) in [
+        ("", "--loadmodule M"),
+        ("--include plain.conf", "--loadmodule M --include plain.conf"),
+        ("cluster-password-file=/a --hz 1", "--loadmodule M cluster-password-file=/a --hz 1"),
+        ("plain.conf gateway=yes --hz 1", "plain.conf --loadmodule M gateway=yes --hz 1"),
+        ("./missing", "./missing --loadmodule M"),
+        ("raft.conf --hz 1", "raft.conf --hz 1"),
+        ("outer.conf", "outer.conf"),
+    ] {
+        let mut entry =
+            std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/entrypoint.sh"));
+        entry.current_dir(path("")).env("PATH", format!("{}:/usr/bin:/bin", path("").display()));
+        let output = entry.args(["--loadmodule", "M"]).args(given.split_whitespace()).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), started);
+    }
+}
+
+#[test]
+fn the_sidecar_of_the_manual_has_a_liveness_probe() {
+    let probe = "livenessProbe: {exec: {command: [redis-cli, -e, RAFT.HEALTH, LIVE]}";
+    assert!(include_str!("../../../docs/kubernetes.md").contains(probe));
 }
