@@ -106,7 +106,8 @@ pub fn parse(bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
     let after_line = line_end + 2;
     let number = || line.parse::<i64>().map_err(|_| malformed("not a number"));
     match bytes[0] {
-        b'+' => Ok(Some((Value::Status(line.to_owned()), after_line))),
+        // A double, a boolean and a big number of RESP3 are read as their text.
+        b'+' | b',' | b'#' | b'(' => Ok(Some((Value::Status(line.to_owned()), after_line))),
         b'-' => Ok(Some((Value::Error(line.to_owned()), after_line))),
         b':' => Ok(Some((Value::Integer(number()?), after_line))),
         b'$' => {
@@ -118,8 +119,8 @@ pub fn parse(bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
             Ok(Some((Value::Bulk(bytes[after_line..end].to_vec()), end + 2)))
         }
         b'_' => Ok(Some((Value::Nil, after_line))),
-        // A push of RESP3 is read as an array, and a map as one of its keys and values.
-        kind @ (b'*' | b'>' | b'%') => {
+        // A push or a set of RESP3 is read as an array, and a map as one of its keys and values.
+        kind @ (b'*' | b'>' | b'~' | b'%') => {
             let Ok(count) = usize::try_from(number()?) else { return Ok(Some((Value::Nil, after_line))) };
             let count = if kind == b'%' { 2 * count } else { count };
             let mut values = Vec::new();
@@ -216,9 +217,22 @@ impl Connection {
     /// # Errors
     /// `UnexpectedEof` when the server closed the connection, `TimedOut` when nothing came in time.
     pub fn receive(&mut self) -> io::Result<Value> {
+        self.receive_with(|value, _| value)
+    }
+
+    /// Like [`receive`](Self::receive), with the bytes of the reply.
+    ///
+    /// # Errors
+    /// Those of [`receive`](Self::receive).
+    pub fn receive_raw(&mut self) -> io::Result<(Value, Vec<u8>)> {
+        self.receive_with(|value, bytes| (value, bytes.to_vec()))
+    }
+
+    fn receive_with<T>(&mut self, take: impl FnOnce(Value, &[u8]) -> T) -> io::Result<T> {
         let deadline = Instant::now() + self.timeout;
         loop {
             if let Some((value, length)) = parse(&self.buffer[self.consumed..])? {
+                let value = take(value, &self.buffer[self.consumed..][..length]);
                 self.consumed += length;
                 if self.consumed > 1 << 20 || self.consumed == self.buffer.len() {
                     self.buffer.drain(..self.consumed);
