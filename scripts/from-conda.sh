@@ -5,6 +5,11 @@ set -euo pipefail
 scripts="$(realpath "$(dirname "${BASH_SOURCE[0]}")")"
 rattler="$scripts/../target/rattler"
 
+# Checks run side by side, and share the installer and its cache.
+mkdir -p "$scripts/../target"
+exec 9>"$scripts/../target/conda.lock"
+flock 9
+
 if command -v micromamba >/dev/null; then
     exec micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"
 fi

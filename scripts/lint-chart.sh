@@ -8,8 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tools="$PWD/target/lint/chart" chart=packaging/chart
 if [ ! -x "$tools/bin/yq" ]; then
     rm -rf "$tools"
-    micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge \
-        kubernetes-helm=4 shellcheck=0.11 ruff=0.16 docker-compose yq
+    scripts/from-conda.sh "$tools" kubernetes-helm=4 shellcheck=0.11 ruff=0.16 docker-compose yq
 fi
 helm="${HELM:-$tools/bin/helm}"
 

@@ -24,7 +24,7 @@ REDISRAFT_SO=/dev/null scripts/apps.sh --install spring
 
 # Debian 12 has Go 1.19, which the libraries refuse.
 if ! command -v go >/dev/null; then
-    [ -d "$tools/go" ] || micromamba create --yes --quiet --prefix "$tools/go" --channel conda-forge 'go-nocgo>=1.26'
+    [ -d "$tools/go" ] || scripts/from-conda.sh "$tools/go" 'go-nocgo>=1.26'
     PATH="$tools/go/bin:$PATH"
 fi
 cd tests/clients/programs/go

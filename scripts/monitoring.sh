@@ -8,7 +8,7 @@ home="$PWD/target/monitoring"
 if [ ! -e "$home/ready" ]; then
     mkdir -p "$home"
     download() { (cd "$home" && apt-get -qq -o APT::Sandbox::User="$(id -un)" download prometheus prometheus-redis-exporter); }
-    download || { as_root apt-get update -qq && download; }
+    download || { apt_get update && download; }
     for package in "$home"/*.deb; do dpkg -x "$package" "$home"; done
     touch "$home/ready"
 fi
@@ -17,4 +17,4 @@ export PATH="$home/usr/bin:$PATH"
 
 promtool check config monitoring/prometheus.yml
 promtool test rules monitoring/alerts-test.yml
-cargo test --workspace --test server "monitoring::$([ "${1:-}" != --short ] || echo the_exporter)" -- --ignored
+cargo_test --test server "monitoring::$([ "${1:-}" != --short ] || echo the_exporter)" -- --ignored

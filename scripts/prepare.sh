@@ -3,9 +3,25 @@
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# The commit of the last release. The tests of upgrades name it too.
-# shellcheck disable=SC2034
-LAST_RELEASE=bbd4133a
+# The commits of the last release, and of one that some tests need. The tests of upgrades name them too.
+LAST_RELEASE=a465030b
+RELEASE_0_3=bbd4133a
+
+# The Cargo profile in which the scripts build tests, and its directory. scripts/test.sh chooses `checks`.
+TEST_PROFILE="${TEST_PROFILE:-dev}"
+BUILT="$(realpath -ms "${CARGO_TARGET_DIR:-target}/${TEST_PROFILE/#dev/debug}")"
+[ "$TEST_PROFILE" != checks ] || export RUSTC_WORKSPACE_WRAPPER="$PWD/scripts/rustc-wrapper.sh"
+
+# Any other choice of packages would change the features of dependencies, and compile them again.
+cargo_test() {
+    cargo test --profile "$TEST_PROFILE" --workspace --no-fail-fast "$@"
+}
+
+# Checks run side by side, and apt-get fails if another one is running.
+apt_get() {
+    mkdir -p target
+    { flock 9 && as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq "$@" 9>&-; } 9>target/apt.lock
+}
 
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
@@ -30,7 +46,7 @@ install_missing_packages() {
         command -v patch >/dev/null || missing+=(patch)
         command -v tclsh >/dev/null || missing+=(tcl) # for the tests of Redis itself
         command -v curl >/dev/null || missing+=(curl)
-        command -v jq >/dev/null || missing+=(jq) # for the scripts of the chart
+        command -v jq >/dev/null || missing+=(jq) # for scripts/test.sh and the scripts of the chart
         command -v ip >/dev/null || missing+=(iproute2)
         /usr/bin/python3 -c 'import redis' 2>/dev/null || missing+=(python3-redis) # for the tutorial
         /usr/bin/python3 -c 'import pytest' 2>/dev/null || missing+=(python3-pytest) # for examples/pytest
@@ -57,8 +73,8 @@ install_packages() {
         echo "this script installs packages with apt-get only; install ${missing[*]} and run it again" >&2
         exit 1
     fi
-    as_root apt-get update -qq
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+    apt_get update
+    apt_get install -y --no-install-recommends "${missing[@]}" >/dev/null
 }
 
 find_cargo() {
@@ -88,8 +104,8 @@ make_room_for_tests() {
 # export_module: sets REDISRAFT_SO, unless it names a module already, to that of the tests, which is not built a second time.
 export_module() {
     if [ -z "${REDISRAFT_SO:-}" ]; then
-        cargo test --quiet --workspace --no-run --test tidy
-        REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so"
+        cargo_test --quiet --no-run --test tidy
+        REDISRAFT_SO="$BUILT/deps/libredisraft.so"
     fi
     REDISRAFT_SO="$(realpath "$REDISRAFT_SO")"
     export REDISRAFT_SO
@@ -102,6 +118,11 @@ export_release_module() {
         REDISRAFT_SO="${CARGO_TARGET_DIR:-target}/release/libredisraft.so"
     fi
     export_module
+}
+
+# ignored_tests TEXT: a filter for each test whose `#[ignore]` has this text in its reason.
+ignored_tests() {
+    git grep -hA2 "^#\[ignore.*$1" tests | sed -n 's/^fn \(\w*\).*/::\1/p'
 }
 
 # count_tests LOG ..: one line of totals. The test runner counts as passed what `require!` has skipped.

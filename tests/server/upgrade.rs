@@ -8,7 +8,7 @@ use cluster::{millis, seconds, serial, wait_for, Cluster, Options, CALM};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-const LAST_RELEASE: &str = "bbd4133a";
+const LAST_RELEASE: &str = "a465030b";
 
 pub fn released_module(commit: &str) -> PathBuf {
     built(Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released").join(commit).join("libredisraft.so"))

@@ -1,0 +1,169 @@
+//! The list of all checks.
+//!
+//! A command is a line of bash, run at the root of the repository. `scripts/test.sh` provides its variables and the
+//! functions `build_tests` and `cargo_test`.
+
+/// One row of the report.
+#[derive(Clone, Copy)]
+pub struct Part {
+    pub name: &'static str,
+    /// Parts that must have passed before this one starts. They stand earlier in the list.
+    pub needs: &'static [&'static str],
+    pub share: Share,
+    /// The server in `REDIS_SERVER`: one of `scripts/servers.sh`, or `installed`.
+    pub server: &'static str,
+    pub work: Work,
+}
+
+/// How much of the machine one job of a part gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Share {
+    /// So many slots. There are two for each core, because a server test waits for half of its time.
+    Slots(usize),
+    /// The CPU time that the other jobs leave. For work that depends on no clock.
+    Idle,
+}
+
+#[derive(Clone, Copy)]
+pub enum Work {
+    Command(&'static str),
+    /// Each test of this program that the arguments select is a job of its own.
+    Tests {
+        program: &'static str,
+        arguments: &'static [&'static str],
+    },
+}
+
+impl Part {
+    const fn new(name: &'static str, share: Share, work: Work) -> Self {
+        Self { name, needs: &[], share, server: "redis-8.8", work }
+    }
+
+    const fn after(self, needs: &'static [&'static str]) -> Self {
+        Self { needs, ..self }
+    }
+
+    const fn on(self, server: &'static str) -> Self {
+        Self { server, ..self }
+    }
+}
+
+pub const fn command(name: &'static str, slots: usize, line: &'static str) -> Part {
+    Part::new(name, Share::Slots(slots), Work::Command(line))
+}
+
+pub const fn idle(name: &'static str, line: &'static str) -> Part {
+    Part::new(name, Share::Idle, Work::Command(line))
+}
+
+const fn tests(name: &'static str, program: &'static str, arguments: &'static [&'static str]) -> Part {
+    Part::new(name, Share::Slots(1), Work::Tests { program, arguments }).after(&[
+        "build",
+        "servers",
+        "old-module",
+    ])
+}
+
+const BUILD: &[&str] = &["build"];
+const SERVERS: &[&str] = &["build", "servers"];
+const FORMAT: Part =
+    command("format", 1, "cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check");
+
+/// The tests of what the module does differently on each kind of server. `scripts/matrix.sh` runs all tests on all servers.
+const ON_EACH_SERVER: &str =
+    "commands:: failover::killing_the_leader gate:: leaks:: modules:: native:: once:: \
+    gateway_settings::gateway_serves_with_and receipts:: secrets:: slots::fences start:: tracking::";
+/// Debian 12 has Redis 7.0, on which the module executes each command itself.
+const ON_INSTALLED: &str =
+    "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock tutorial::";
+const ON_VALKEY: &str =
+    "io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write";
+
+/// Debian has the source of Redis 8.0.
+const REDIS_SUITE: &str = "QUICK=1 NODES=3 scripts/redis-suite.sh \
+    unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr}";
+const UNIT_TESTS: &str = "cargo_test --lib --bins --test groups --test log --test tidy --test transcripts \
+    --test usage --example consensus --example corpus";
+
+/// In the order in which they start. Long jobs come first, so that the run ends with short ones on all cores.
+pub const ALL: &[Part] = &[
+    command("build", 2, "build_tests"),
+    command("servers", 1, "scripts/servers.sh"),
+    FORMAT,
+    command("mutants-fit", 1, "tests/mutants/run.sh --check"),
+    command("manual", 1, "scripts/manual.sh"),
+    command("old-module", 2, "scripts/upgrade.sh --build $RELEASE_0_3").after(BUILD),
+    command("monitoring", 1, "scripts/monitoring.sh --short").after(SERVERS),
+    command("client-suites", 1, "scripts/client-suites.sh redis-py/scripting").after(SERVERS),
+    // These hold other people's programs to time limits, so they get more room.
+    command("redis-suite", 2, REDIS_SUITE).on("redis-8.0").after(&["build", "servers", "old-module"]),
+    command("sockets", 2, "cargo_test --test link --test tool --test smoke").after(SERVERS),
+    command("clients", 2, "scripts/clients.sh --short").after(SERVERS),
+    command("apps", 2, "scripts/apps.sh --short").after(SERVERS),
+    tests("chaos", "chaos", &[]),
+    tests("server", "server", &[]),
+    tests("server-valkey", "server", &[ON_EACH_SERVER, ON_VALKEY]).on("valkey-9.1"),
+    tests("server-installed", "server", &[ON_EACH_SERVER, ON_INSTALLED]).on("installed"),
+    idle("seeds", r#""$BUILT/sim" --seeds 0..330 --kept tests/sim/seeds.txt"#).after(BUILD),
+    idle("unit", UNIT_TESTS).on("installed").after(BUILD),
+    idle("doc-tests", "cargo_test --doc").after(BUILD),
+    // Clippy locks the build directory, so it comes after the other parts that call cargo.
+    idle("clippy", "cargo clippy --profile $TEST_PROFILE --workspace --all-targets -- -D warnings")
+        .after(BUILD),
+    idle("seeds-twice", r#""$BUILT/sim" --seeds 0..15 --twice"#).after(BUILD),
+];
+
+/// What `--ci` adds: lints that need Java, Go, helm and more. They mostly wait for downloads, and run during the build.
+pub const LINTS: &[Part] = &[
+    command("lint-clients", 1, "scripts/lint-clients.sh"),
+    command("lint-chart", 1, "scripts/lint-chart.sh"),
+    command("lint-scripts", 1, "scripts/lint-scripts.sh"),
+    command("dependencies", 1, "scripts/dependencies.sh"),
+];
+
+pub const QUICK: &[Part] = &[
+    FORMAT,
+    command("unit", 2, "cargo_test --lib --test tidy --test transcripts --test seeds").on("installed"),
+    command("failover", 1, "cargo_test --test server failover::killing_the_leader")
+        .on("installed")
+        .after(&["unit"]),
+];
+
+/// The parts with these names, and the parts that they need.
+pub fn named(parts: &[Part], names: &[&str]) -> Result<Vec<Part>, String> {
+    let known: Vec<&str> = parts.iter().map(|part| part.name).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
+        return Err(format!("there is no part '{unknown}'; the parts are: {}", known.join(" ")));
+    }
+    let mut wanted = names.to_vec();
+    for part in parts.iter().rev() {
+        if wanted.contains(&part.name) {
+            wanted.extend(part.needs);
+        }
+    }
+    Ok(parts.iter().filter(|part| wanted.contains(&part.name)).copied().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_a_part_needs_only_earlier_ones() {
+        for parts in [&[ALL, LINTS].concat(), QUICK] {
+            let mut earlier = Vec::new();
+            for part in parts {
+                assert!(!earlier.contains(&part.name), "{} is listed twice", part.name);
+                assert!(part.needs.iter().all(|need| earlier.contains(need)), "the needs of {}", part.name);
+                earlier.push(part.name);
+            }
+        }
+    }
+
+    #[test]
+    fn a_named_part_brings_its_needs_and_an_unknown_name_is_refused() {
+        let names: Vec<_> = named(ALL, &["seeds"]).expect("a part").iter().map(|part| part.name).collect();
+        assert_eq!(names, ["build", "seeds"]);
+        assert!(named(ALL, &["seed"]).is_err_and(|error| error.contains("'seed'")));
+    }
+}
