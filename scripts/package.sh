@@ -9,7 +9,7 @@ set -euo pipefail
 glibc="$(sed -n 's/^depends = "libc6 (>= \(.*\))"$/\1/p' Cargo.toml)"
 out=target/packages built=target/release machine="$(uname -m)" target=() emulator=()
 
-need objcopy:binutils
+need objcopy:binutils python3:python3
 own="$(dpkg --print-architecture)"
 case "$own to ${*:-$own}" in
 "$own to $own") ;;
@@ -55,6 +55,7 @@ for program in "${programs[@]}"; do
     done
 done
 gzip -9 --no-name "$generated"/*.1
+python3 -B scripts/notices.py >"$generated/THIRD-PARTY-NOTICES.txt"
 # Valkey's units have another user, who needs another directory.
 for file in raft.conf systemd.conf; do
     sed -E 's,(/etc/)redis/,\1valkey/,g; s,\bredis(-backups|-server|-cli|\.conf),valkey\1,g' "packaging/$file" >"$generated/valkey-$file"

@@ -7,13 +7,14 @@
 #   image compose             the image as a sandbox, and with the compose file
 #   crates git                development builds from the crates, and from the URL of this repository
 #   manual                    only unpacks it, and looks for its pages
+#   notices                   looks for the notices of third parties in each .deb, each tarball and the image
 # ARTEFACTS names another folder than target/release-artefacts. scripts/kubernetes.sh tries chart and manifests.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 . scripts/images.sh
 
 artefacts="$(realpath "${ARTEFACTS:-target/release-artefacts}")"
-parts=(manual bookworm trixie valkey upgrades tarball image compose arm64 crates git)
+parts=(manual notices bookworm trixie valkey upgrades tarball image compose arm64 crates git)
 [ "$#" -gt 0 ] || set -- "${parts[@]}"
 for part in "$@"; do
     [[ " ${parts[*]} " = *" $part "* ]] || { echo "there is no part '$part'; the parts are: ${parts[*]}" >&2 && exit 2; }
@@ -69,8 +70,12 @@ released_package() {
         --no-build --no-strip --fast --output "$work/released/"
 }
 
-in_containers() {
+unpack_released_image() {
     [ -e "$scratch/image" ] || unpack_image "oci-archive:$(echo "$artefacts"/*.oci.tar)" "$scratch/image"
+}
+
+in_containers() {
+    unpack_released_image
     touch "$scratch/image/etc/hosts"
     isolated tests/package/containers.sh "$scratch/image" "$work" "$1"
 }
@@ -146,6 +151,16 @@ try() {
         from_source build --locked --manifest-path clone/Cargo.toml --package={redisraft,raftlog-tool,redis-raft-sandbox}
         take_from_source libredisraft.so raftlog-tool redis-raft-sandbox
         fail_over "$work/bin"
+        ;;
+    notices)
+        local notices=share/redis-raft/THIRD-PARTY-NOTICES.txt
+        python3 -B scripts/notices.py >"$work/expected"
+        for file in "$artefacts"/redis-raft_*.deb; do
+            dpkg-deb --fsys-tarfile "$file" | tar -xO --wildcards "*/$notices" | cmp - "$work/expected"
+        done
+        for file in "$artefacts"/*-linux.tar.gz; do tar -xOf "$file" --wildcards "*/$notices" | cmp - "$work/expected"; done
+        unpack_released_image
+        cmp "$scratch/image/usr/$notices" "$work/expected"
         ;;
     manual)
         tar -xf "$artefacts"/*-manual.tar.gz -C "$work" --strip-components 1
