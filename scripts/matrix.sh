@@ -10,6 +10,7 @@ make_room_for_tests
 names=("$@")
 [ "${#names[@]}" -gt 0 ] || mapfile -t names < <(echo installed && scripts/servers.sh --list)
 scripts/servers.sh >/dev/null # some tests need two versions
+[[ " ${names[*]} " != *" valkey-testing "* ]] || scripts/servers.sh valkey-testing >/dev/null
 mkdir -p target/matrix
 cargo test --workspace --no-run --test server --test tool # the second builds raftlog-tool
 scripts/upgrade.sh --build

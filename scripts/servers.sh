@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Fetches other versions of Redis and Valkey into target/servers/<name>/ on Debian 12, without installing them. Three come
+# Fetches other versions of Redis and Valkey into target/servers/<name>/ on Debian 12, without installing them. Four come
 # from Debian's own archives; the others come from conda-forge, by micromamba or else by py-rattler. Use the wrapper
 # target/servers/<name>/redis-server as REDIS_SERVER. Servers that were fetched before are kept.
-#   scripts/servers.sh [NAME ..]    such as redis-8.0; without one, all
+#   scripts/servers.sh [NAME ..]    such as redis-8.0; without one, all but valkey-testing
 #   scripts/servers.sh --list       prints their names
 # EMULATED=arm64 fetches Debian's arm64 servers into target/servers-arm64/ instead. Their wrappers run them in qemu-user.
 set -euo pipefail
@@ -15,7 +15,7 @@ libraries=(libc6 libssl3t64 libsystemd0 libjemalloc2 liblzf1 libatomic1 libgcc-s
 
 from_conda=(redis-7.2 redis-7.4 redis-8.6 redis-8.8 valkey-9.0 valkey-9.1)
 if [ "$*" = --list ]; then
-    printf '%s\n' redis-8.0 valkey-8.0 valkey-8.1 "${from_conda[@]}" valkey-unchecked | sort
+    printf '%s\n' redis-8.0 valkey-8.0 valkey-8.1 "${from_conda[@]}" valkey-testing valkey-unchecked | sort
     exit
 fi
 
@@ -165,6 +165,8 @@ arm64)
 esac
 fetch redis-8.0 trixie redis-server redis-server redis-tools "${libraries[@]}"
 fetch valkey-8.1 trixie valkey-server valkey-server valkey-tools "${libraries[@]}"
+# Debian's testing changes from day to day, so only the matrix depends on it.
+[ "$#" -eq 0 ] || fetch valkey-testing testing valkey-server valkey-server valkey-tools "${libraries[@]}"
 
 if [ -z "$emulated" ]; then
     for name in "${from_conda[@]}"; do fetch_from_conda "$name"; done
