@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the long checks of a release, and keeps their results in the table of docs/internals/release.md.
-#   scripts/release.sh             runs each step that is due: it has not passed, or a later commit can affect it
+#   scripts/release.sh             runs each step that is due: it has not passed, or a file that can affect it has changed since
 #   scripts/release.sh STEP ..     runs these steps; a pattern such as 'matrix-*' names several
 #   scripts/release.sh --status    runs nothing, and fails if a step is due
 # FIRST_SEED=N repeats the first seed of a search that has failed, to show the mend.
@@ -12,11 +12,11 @@ FOR_TESTS=1
 table=docs/internals/release.md
 logs=target/release-logs
 artefacts=target/release-artefacts
-# A commit that changes these files outdates every row, unless it names those that it can affect.
+# What is shipped. `steps_affected_by` says which rows a change of these files outdates.
 product=(src crates raftlog-tool/src raftlog-tool/Cargo.toml build.rs Cargo.toml Cargo.lock packaging monitoring)
-product+=(sandbox/src sandbox/Cargo.toml examples/compose ':!*/tests.rs' ':!*/tests/*')
+product+=(sandbox/src sandbox/Cargo.toml examples/compose scripts/{artefacts.sh,notices.py,package.sh} ':!*/tests.rs' ':!*/tests/*')
 
-steps=(suite long upgrades)
+steps=(suite long oldest-rust upgrades)
 for server in installed $(scripts/servers.sh --list); do
     [ "$server" = redis-8.8 ] || steps+=("matrix-$server") # the suite runs on that one
 done
@@ -44,7 +44,7 @@ counted() {
 # What is too long for CI: the tests whose `#[ignore]` names this step, the fault loops in full, and further builds.
 long_checks() {
     local names
-    mapfile -t names < <(git grep -hA1 '^#\[ignore.*release\.sh long' tests | sed -n 's/^fn \(\w*\).*/::\1/p')
+    mapfile -t names < <(ignored_tests 'release.sh long')
     make_room_for_tests
     cargo clippy --workspace --all-targets --no-default-features -- -D warnings &&
         scripts/fuzz.sh --lint &&
@@ -72,8 +72,9 @@ run_step() {
     local first
     first="${FIRST_SEED:-$(fresh_number)}"
     case "$1" in
-    suite) SKIP_SLOW="" .ci/run ;;
+    suite) .ci/run ;;
     long) on redis-8.8 counted long_checks ;;
+    oldest-rust) on redis-8.8 counted scripts/oldest-rust.sh ;;
     upgrades) scripts/upgrade.sh ;;
     matrix-*) scripts/matrix.sh "${1#matrix-}" ;;
     mutants-unit) mutants '^Test: (?!.*--test (server|chaos))' ;;
@@ -95,7 +96,7 @@ run_step() {
     redis-suite) on redis-8.0 scripts/redis-suite.sh ;;
     monitoring) on redis-8.8 counted scripts/monitoring.sh ;;
     artefacts) scripts/artefacts.sh ;;
-    packages) with_artefacts scripts/try-package.sh manual bookworm trixie valkey upgrades tarball image compose ;;
+    packages) with_artefacts scripts/try-package.sh manual notices bookworm trixie valkey upgrades tarball image compose ;;
     sources) with_artefacts scripts/try-package.sh crates git ;;
     arm64) with_artefacts scripts/try-package.sh arm64 && scripts/arm64.sh ;;
     kubernetes) ARTEFACTS="$artefacts" with_artefacts scripts/kubernetes.sh ;;
@@ -116,21 +117,30 @@ steps_like() {
     return "$status"
 }
 
-# affects COMMIT STEP: by the patterns of the commit's trailer `Affects:`. Without one, or with a mistake in it, it affects all.
+# steps_affected_by FILE: patterns of the steps that build or read this file of the product. An unknown file affects all.
+steps_affected_by() {
+    case "$1" in
+    packaging/chart/* | packaging/kubernetes*) echo "kubernetes" ;;
+    packaging/raft*.conf) echo "packages arm64 kubernetes upgrades matrix-* chaos-* mutants-server" ;;
+    packaging/* | examples/compose/* | scripts/*) echo "packages sources arm64 kubernetes" ;;
+    monitoring/*) echo "monitoring kubernetes" ;;
+    sandbox/*) echo "packages sources arm64 long oldest-rust matrix-*" ;;
+    *) echo "*" ;;
+    esac
+}
+
+# affects FILE STEP
 affects() {
-    local pattern patterns named
-    read -ra patterns <<<"$(git log -1 --format='%(trailers:key=Affects,valueonly,unfold,separator=%x20)' "$1" | tr , ' ')"
-    [ "${#patterns[@]}" -gt 0 ] || return 0
-    for pattern in suite artefacts "${patterns[@]}"; do
-        named="$(steps_like "$pattern")" || return 0
-        if grep -qxF "$2" <<<"$named"; then return 0; fi
-    done
+    local pattern patterns
+    read -ra patterns <<<"suite artefacts seeds chaos-redis-8.8 $(steps_affected_by "$1")"
+    # shellcheck disable=SC2053 # it is a pattern
+    for pattern in "${patterns[@]}"; do [[ $2 != $pattern ]] || return 0; done
     return 1
 }
 
 # Why a step must run, or nothing.
 reason_to_run() {
-    local commit result later
+    local commit result file
     IFS='|' read -r _ _ commit result _ <<<"$(row_of "$1" | tr -d ' `')"
     if [ -z "$commit" ]; then
         echo "it has not run"
@@ -141,8 +151,8 @@ reason_to_run() {
     elif [ -n "$(git status --porcelain -- "${product[@]}")" ]; then
         echo "the product has changes that are not committed"
     else
-        for later in $(git rev-list "$commit..HEAD" -- "${product[@]}"); do
-            if affects "$later" "$1"; then echo "it has run on $commit, and ${later::8} can affect it" && return; fi
+        for file in $(git diff --name-only --no-renames "$commit" HEAD -- "${product[@]}"); do
+            if affects "$file" "$1"; then echo "it has run on $commit, and $file has changed since" && return; fi
         done
     fi
 }
