@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the scripts that run the checks, and checks the types of their Python. CI runs this beside scripts/test.sh.
+# Lints the scripts and workflows that run the checks, and checks the types of their Python. CI runs this.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 need shellcheck:shellcheck
@@ -10,7 +10,12 @@ tools="$PWD/target/lint/scripts"
     --target "$tools" mypy==2.5.0 py-rattler==0.30.0 ruff==0.17.8
 export PATH="$tools/bin:$PATH" PYTHONPATH="$tools"
 
-shellcheck --exclude SC1091,SC2034 scripts/{apps,demo,figures,from-conda,large,lint-scripts,manual,matrix,put-figures,release,upgrade}.sh
+workflows="$PWD/target/lint/workflows"
+[ -x "$workflows/bin/actionlint" ] || scripts/from-conda.sh "$workflows" actionlint=1.7
+"$workflows/bin/actionlint" .github/workflows/*.yml
+
+shellcheck --exclude SC1091,SC2034 .ci/run scripts/{apps,bootstrap,demo,dependencies,figures,from-conda,large,lint-scripts}.sh \
+    scripts/{manual,matrix,oldest-rust,put-figures,release,rustc-wrapper,test,upgrade}.sh
 ruff check --quiet --no-cache scripts examples/pytest
-mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/conda_install.py scripts/manual_source.py
+mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/*.py
 echo "the scripts pass their lints"
