@@ -13,6 +13,19 @@ pub struct ModuleValues {
     pub digest: Digest,
 }
 
+/// Stands for the digest of a dataset with arrays, which the module does not compute as the server does. The whole digest
+/// is then in the [`ModuleValues`]. Peers are sent no digest in its place, so a leader of an earlier release, whose own
+/// digest would differ, counts the node as one that has not answered.
+pub const IN_VALUES: Digest = [0xff; DIGEST_BYTES];
+
+impl ModuleValues {
+    /// The values that go with [`IN_VALUES`]. Their `readers` differ from those of a node that has the server's digest.
+    pub fn including(self, other_keys: Digest) -> ModuleValues {
+        let digest = std::array::from_fn(|at| self.digest[at] ^ other_keys[at]);
+        ModuleValues { readers: self.readers.map(|byte| !byte), digest }
+    }
+}
+
 /// Parses the forty hexadecimal digits of `DEBUG DIGEST`.
 pub fn parse(text: &str) -> Option<Digest> {
     let digits: Vec<u8> =

@@ -193,30 +193,6 @@ impl Awaited {
     }
 }
 
-/// How the comparison of datasets reads a value that the server's digest leaves out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
-    /// Its dump is the same on all nodes.
-    Dump,
-    Document,
-    Series,
-    /// The dump of a Top-K holds addresses, so only its list is compared.
-    Ranking,
-}
-
-impl Reading {
-    /// `kind` is the reply of `TYPE`. The dump of an unknown type may differ where the values do not, so it is not read.
-    pub fn of(kind: &str) -> Option<Reading> {
-        match kind {
-            "MBbloom--" | "MBbloomCF" | "CMSk-TYPE" | "TDIS-TYPE" => Some(Reading::Dump),
-            "ReJSON-RL" => Some(Reading::Document),
-            "TSDB-TYPE" => Some(Reading::Series),
-            "TopK-TYPE" => Some(Reading::Ranking),
-            _ => None,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

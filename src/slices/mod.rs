@@ -13,6 +13,7 @@
 //! megabytes among short ones, and a module measures a long value once.
 
 mod items;
+pub mod other_types;
 mod reading;
 #[cfg(test)]
 pub(crate) mod tests;

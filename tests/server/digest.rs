@@ -1,5 +1,6 @@
 //! Nodes compare their datasets, and a node that differs loads the majority's dataset.
 
+mod other_types;
 pub mod slices;
 
 use cluster::{

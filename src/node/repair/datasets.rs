@@ -26,8 +26,7 @@
 use super::slices::{self, Effect, Slices};
 use crate::consensus::{Index, Input, NodeId, Position, Role};
 use crate::model::bridge::{Answer, Ticket, ToMain};
-use crate::model::digest::Digest;
-use crate::model::digest::ModuleValues;
+use crate::model::digest::{Digest, ModuleValues, IN_VALUES};
 use crate::model::status::ComparisonStatus;
 use crate::model::version::Server;
 use crate::node::frames::{kinds, ComparisonFrame, Frame, SliceFrame};
@@ -62,6 +61,16 @@ struct Comparison {
 }
 
 impl Comparison {
+    /// If the leader's digest is [`IN_VALUES`], exactly those nodes count that have read their values in the same way.
+    fn choose_comparable(&mut self, leader: NodeId) {
+        if self.digests.get(&leader) == Some(&Some(IN_VALUES)) {
+            let readers = |id: NodeId| self.values.get(&id).map(|values| values.readers);
+            for (id, digest) in &mut self.digests {
+                *digest = (readers(*id) == readers(leader)).then_some(IN_VALUES);
+            }
+        }
+    }
+
     /// Adds the values of other modules to the digests if all nodes have read them alike, and otherwise to `unseen`.
     fn add_values(&mut self) {
         let answered = self.digests.iter().filter(|(_, digest)| digest.is_some());
@@ -431,8 +440,8 @@ impl Node {
         }
         if own.asked_by != self.id {
             let at = own.at.expect("a follower is asked for the digest of an entry");
-            return world
-                .send(own.asked_by, Frame::Comparison(ComparisonFrame::Digest { at, digest: digest.ok() }));
+            let digest = digest.ok().filter(|digest| *digest != IN_VALUES);
+            return world.send(own.asked_by, Frame::Comparison(ComparisonFrame::Digest { at, digest }));
         }
         let now_us = world.now_us();
         match digest {
@@ -505,6 +514,7 @@ impl Node {
     /// Finishes a comparison whose replies are complete or overdue.
     fn judge<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         let Some(mut comparison) = self.repair.datasets.current.take() else { return Ok(()) };
+        comparison.choose_comparable(self.id);
         comparison.add_values();
         let Comparison { at, digests, unseen, .. } = comparison;
         let Some(at) = at else {
@@ -683,6 +693,25 @@ mod tests {
         nodes[1] = known(2, "redis 8.0.2", 6);
         nodes[1].voting = false;
         assert!(!judge(&nodes).is_decided, "a learner is no part of a majority");
+    }
+
+    /// Nodes 1 and 2 have arrays. Node 3 is of an earlier release, and node 4 has not answered.
+    #[test]
+    fn digest_without_arrays_is_not_compared_with_the_servers_digest() {
+        let (plain, whole) = (ModuleValues::default(), ModuleValues::default().including([5; 20]));
+        let mut comparison = Comparison {
+            attempt: 1,
+            began_us: 0,
+            at: None,
+            digests: [(1, Some(IN_VALUES)), (2, None), (3, Some([7; 20])), (4, None)].into(),
+            values: [(1, whole), (2, whole), (3, plain)].into(),
+            unseen: String::new(),
+            until_us: None,
+        };
+        comparison.choose_comparable(1);
+        comparison.add_values();
+        let own = Some([!5; 20]);
+        assert_eq!(Vec::from_iter(comparison.digests.into_values()), [own, own, None, None]);
     }
 
     /// A node of release 0.2 sends no values.

@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 /// The child writes its three digests, and then the names of what they do not cover. A pipe takes so many bytes in one piece.
 const REPORT_BYTES: usize = 4096;
+/// Only a server with arrays has this setting.
+const SETTING_OF_ARRAYS: &str = "array-slice-size";
 
 pub struct Digester {
     /// The periodic comparison, which needs no fork.
@@ -86,7 +88,17 @@ impl Digester {
             symbols::turn_clock_back(child)?;
         }
         let (digest, (values, unseen)) = match internals::digest::digest(child) {
-            Ok((digest, opaque, mixer)) => (digest, module_values::read(ctx, mixer, &opaque)),
+            Ok((digest, opaque, mixer)) => {
+                let (values, unseen) = module_values::read(ctx, mixer, &opaque);
+                match opaque.iter().any(|keys| keys.is_withheld) {
+                    true => (digest::IN_VALUES, (values.including(digest), unseen)),
+                    false => (digest, (values, unseen)),
+                }
+            }
+            Err(reason) if ctx.config_get(SETTING_OF_ARRAYS).is_ok() => {
+                log::warn!("cannot compare datasets, as DEBUG DIGEST may never end on a server with arrays: {reason}");
+                return Err(reason);
+            }
             Err(reason) => {
                 log::warn!("comparing by DEBUG DIGEST, which may copy the dataset: {reason}");
                 let digest = digest::parse(&ctx.call(&["DEBUG", "DIGEST"])?.text()).ok_or(reason)?;

@@ -1,4 +1,4 @@
-//! Reads the values of other modules that the server's digest leaves out: all in the digest's child, or one for a slice.
+//! Reads arrays and the values of other modules: all in the digest's child, or one for a slice.
 
 use crate::keyspace::dump;
 use crate::model::digest::{Digest, ModuleValues, DIGEST_BYTES};
@@ -6,8 +6,8 @@ use crate::redis::clients::results::ask;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::digest::{Mixer, Opaque};
 use crate::redis::sys::internals::values::Key;
-use crate::replay::modules::Reading;
 use crate::resp::Reply;
+use crate::slices::other_types::{is_sparse, rounded_magnitude, Reading};
 use crate::slices::{Hasher, PART_BYTES};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -26,13 +26,13 @@ const PROPERTIES: [&str; 3] = ["retentionTime", "duplicatePolicy", "labels"];
 /// Returns the digest of the values, and the names of what it does not cover.
 pub fn read(ctx: &Ctx, mixer: Mixer, groups: &[Opaque]) -> (ModuleValues, BTreeSet<String>) {
     let (mut digest, mut unseen) = ([0; DIGEST_BYTES], BTreeSet::new());
-    for Opaque { database, keys } in groups {
+    for Opaque { database, keys, .. } in groups {
         ctx.select_database(*database);
         let kind = ask(ctx, &[b"TYPE", &keys[0]]).map_or("unknown".into(), |reply| reply.text());
         let reading = Reading::of(&kind);
         // The same value may be compressed in several ways.
-        let is_ready =
-            reading != Some(Reading::Dump) || ctx.call(&["CONFIG", "SET", "rdbcompression", "no"]).is_ok();
+        let is_ready = !matches!(reading, Some(Reading::Dump | Reading::Array))
+            || ctx.call(&["CONFIG", "SET", "rdbcompression", "no"]).is_ok();
         for key in keys {
             let mut of_key = [0; DIGEST_BYTES];
             let mut add = |bytes: &[u8]| mixer.mix(&mut of_key, bytes);
@@ -76,11 +76,18 @@ pub fn read_part(
     let identity = identity.digest();
     let read = || {
         let kind = ask(ctx, &[b"TYPE", name]).map_or("unknown".into(), |reply| reply.text());
-        let (reading, unread) = (Reading::of(&kind), || format!("values of type {kind}"));
+        let unread = || format!("values of type {kind}");
+        let reading = Reading::of(&kind).ok_or_else(unread)?;
         hasher.add(kind.as_bytes());
-        if reading == Some(Reading::Series) {
+        if reading == Reading::Series {
             let next = read_page(ctx, name, from as i64, SLICE_SAMPLES, |bytes| hasher.add(bytes));
             return next.map(|next| next.map(|time| time as u64)).ok_or_else(unread);
+        }
+        if reading == Reading::Array {
+            let count = |command: &[u8]| ask_number(ctx, &[command, name]).ok_or_else(unread);
+            if is_sparse(count(b"ARLEN")?, count(b"ARCOUNT")?) {
+                return Err("sparse arrays".into());
+            }
         }
         let mut long = long.0.borrow_mut();
         let memory_bytes = if long.contains(&identity) { LONG_BYTES } else { key.memory_bytes() };
@@ -88,14 +95,14 @@ pub fn read_part(
             None => Err(format!("{} of more than {} kB", unread(), PART_BYTES >> 10)),
             Some((Some(digest), _)) => {
                 hasher.add(&digest);
-                Ok(())
+                add_beyond_digest(ctx, reading, name, hasher).ok_or_else(unread)
             }
-            Some((None, Some(Reading::Dump))) => ask(ctx, &[b"DUMP", name])
+            Some((None, Reading::Dump)) => ask(ctx, &[b"DUMP", name])
                 .and_then(|reply| dump::module_words(reply.bytes(), |word| hasher.add(word)))
                 .ok_or_else(unread),
-            Some((None, reading)) => reading
-                .and_then(|reading| read_value(ctx, reading, name, |bytes| hasher.add(bytes)))
-                .ok_or_else(unread),
+            Some((None, reading)) => {
+                read_value(ctx, reading, name, |bytes| hasher.add(bytes)).ok_or_else(unread)
+            }
         };
         if memory_bytes.max(hasher.bytes()) > LONG_BYTES && long.len() < LONG_VALUES {
             long.insert(identity);
@@ -105,9 +112,33 @@ pub fn read_part(
     key.unnoticed(read).ok_or("values of other modules")?
 }
 
+fn ask_number(ctx: &Ctx, words: &[&[u8]]) -> Option<u64> {
+    ask(ctx, words)?.to_reply().number()
+}
+
+/// Adds what the server's digest of a small value lacks.
+fn add_beyond_digest(ctx: &Ctx, reading: Reading, key: &[u8], hasher: &mut Hasher) -> Option<()> {
+    match reading {
+        Reading::Array => hasher.add(ask(ctx, &[b"ARNEXT", key])?.encoded()),
+        Reading::Vectors => {
+            let count = ask_number(ctx, &[b"VCARD", key])?.to_string();
+            let mut names = ask(ctx, &[b"VRANDMEMBER", key, count.as_bytes()])?.to_reply().into_strings()?;
+            names.sort_unstable();
+            for name in names {
+                // The reply has the quantization, the normalized vector, and its magnitude.
+                let raw = ask(ctx, &[b"VEMB", key, &name, b"RAW"])?.to_reply();
+                hasher.add(rounded_magnitude(raw.elements().get(2)?.text()?.parse().ok()?).as_bytes());
+            }
+        }
+        _ => {}
+    }
+    Some(())
+}
+
 fn read_value(ctx: &Ctx, reading: Reading, key: &[u8], mut add: impl FnMut(&[u8])) -> Option<()> {
     let reply = match reading {
-        Reading::Dump => ask(ctx, &[b"DUMP", key]),
+        Reading::Vectors | Reading::Digest => None,
+        Reading::Dump | Reading::Array => ask(ctx, &[b"DUMP", key]),
         Reading::Document => ask(ctx, &[b"JSON.GET", key]),
         Reading::Ranking => ask(ctx, &[b"TOPK.LIST", key, b"WITHCOUNT"]),
         Reading::Series => return read_series(ctx, key, add),

@@ -7,6 +7,7 @@ use crate::model::version::Server;
 use crate::redis::dataset::module_values::{self, LongValues};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::values::{Databases, Functions, Key};
+use crate::slices::other_types::READING_VERSION;
 use crate::slices::{self, Hasher, Keyspace, Shape, Value, SLICE_US};
 use crate::slices::{Order, Slice, Unread};
 use std::cell::{OnceCell, RefCell};
@@ -100,7 +101,7 @@ impl Keyspace for Keys<'_> {
 
     fn readers(&self) -> u64 {
         let (Server { kind, version: [major, minor, _] }, mut hasher) = (self.server, Hasher::default());
-        hasher.add(format!("{kind:?} {major}.{minor}").as_bytes());
+        hasher.add(format!("{kind:?} {major}.{minor} {READING_VERSION}").as_bytes());
         for (name, version) in module_values::modules(self.ctx) {
             hasher.add(format!("{name} {version}").as_bytes());
         }

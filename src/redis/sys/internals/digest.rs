@@ -6,6 +6,9 @@
 //! bit for bit, so it can be compared with that of a node of any release.
 //!
 //! That digest leaves out the values of a module that has no function for it. Their keys are returned as [`Opaque`].
+//!
+//! So are arrays, and types that a later server adds: the server's function may take for ever on a small one. The result
+//! is then no longer the server's digest.
 
 use super::function;
 use crate::model::digest::{Digest, DIGEST_BYTES};
@@ -39,6 +42,8 @@ type RemoveExpiry = unsafe extern "C" fn(database: *mut c_void, name: Text) -> s
 pub struct Opaque {
     pub database: i32,
     pub keys: Vec<Vec<u8>>,
+    /// The server's own digest would have included these values.
+    pub is_withheld: bool,
 }
 
 /// The server's hash function.
@@ -69,8 +74,8 @@ struct Scan {
     mix_value: AddValue,
     remove_expiry: RemoveExpiry,
     digest: Digest,
-    /// The opaque keys of this database, by the address of their type.
-    opaque: BTreeMap<usize, Vec<Vec<u8>>>,
+    /// The opaque keys of this database, by the number of their type, and the address of a module's type.
+    opaque: BTreeMap<(isize, usize), Vec<Vec<u8>>>,
     keys: u64,
     /// The number of checked strings without and with a time to live.
     checked: [u32; 2],
@@ -114,9 +119,16 @@ pub fn digest(child: &Child) -> Result<(Digest, Vec<Opaque>, Mixer), String> {
                 return Err(surprise.into());
             }
         }
-        opaque.extend(std::mem::take(&mut scan.opaque).into_values().map(|keys| Opaque { database, keys }));
+        for ((kind, _), keys) in std::mem::take(&mut scan.opaque) {
+            opaque.push(Opaque { database, keys, is_withheld: is_withheld(kind) });
+        }
     }
     Ok((scan.digest, opaque, Mixer(scan.mix)))
+}
+
+/// Whether values of this type are kept from the server's function. Streams are the last type of Redis 7.
+fn is_withheld(kind: isize) -> bool {
+    !(raw::REDISMODULE_KEYTYPE_STRING..=raw::REDISMODULE_KEYTYPE_STREAM).contains(&kind)
 }
 
 unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModuleKey, scan: *mut c_void) {
@@ -147,13 +159,15 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
             }
         }
         digest
+    } else if is_withheld(kind) {
+        without_value(scan.mix, scan.xor, of_name, expires)
     } else {
         by_server()
     };
-    if kind == raw::REDISMODULE_KEYTYPE_MODULE
+    if (kind == raw::REDISMODULE_KEYTYPE_MODULE || is_withheld(kind))
         && digest == without_value(scan.mix, scan.xor, of_name, expires)
     {
-        let keys = scan.opaque.entry(api!(RedisModule_ModuleTypeGetType)(key).addr()).or_default();
+        let keys = scan.opaque.entry((kind, api!(RedisModule_ModuleTypeGetType)(key).addr())).or_default();
         keys.push(Str::at(name).bytes().to_vec());
         if expires {
             (scan.remove_expiry)(open.database, name); // this changes the table of times, not the one that is scanned
