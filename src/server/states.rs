@@ -13,7 +13,7 @@ use crate::resp::Reply;
 use std::cell::RefCell;
 
 /// The types whose dump is known to hold all of a value. That of a module's value may lack what ties it to other keys.
-const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+const TYPES: [&str; 7] = ["string", "list", "set", "zset", "hash", "stream", "array"];
 
 /// The keys that the raft thread has asked for, until the end of the turn.
 #[derive(Default)]

@@ -203,7 +203,7 @@ impl Translator {
             if Cause::of(&command[name.clone()], command.len()).is_some() {
                 // The length of each such name has one digit.
                 self.merge(command, Some((&command[name.start - 4..name.end + 2], messages)), row, out);
-                if !fields.is_empty() {
+                if !fields.is_empty() || command[name.clone()].eq_ignore_ascii_case(b"HDEL") {
                     self.end_row(row, out); // the next key would be taken for a field
                 }
                 return;

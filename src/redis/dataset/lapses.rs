@@ -22,7 +22,8 @@ pub fn watch(state: &'static Serving) {
 /// `RAFT.EFFECT LAPSE <NEW|OLD> <deletion ..>`, sent by the feed: runs a deletion that has a cause, and announces that in place of
 /// the command's own event. Nothing is announced of an `OLD` one, which is replayed.
 ///
-/// The event does not depend on the key being there. A deposed leader may have expired it before, unheard by anybody.
+/// The event does not depend on the key being there. A deposed leader may have expired it before, unheard by anybody. For a hash
+/// that is being rolled back the deletion names no field, and only the event is wanted.
 pub fn lapse_command(ctx: &Ctx, words: &[&Str]) -> Done {
     let deletion = words.get(3).filter(|_| words.len() > 4 && ctx.is_from_feed());
     let Some((name, cause)) = deletion.and_then(|name| Some((name.bytes(), Cause::of(name.bytes(), 0)?)))
@@ -36,15 +37,22 @@ pub fn lapse_command(ctx: &Ctx, words: &[&Str]) -> Done {
     let announce = |class, event, key: &Str| {
         notifications::tell_clients(class, &Notification { database, event, key: key.bytes() })
     };
+    let announce_lapse = || {
+        if let Some(lapse) = cause.lapse().filter(|_| is_heard) {
+            keys.iter().for_each(|key| announce(lapse.class(), lapse.event(), key));
+        }
+    };
+    if is_of_fields && arguments.len() == 1 {
+        announce_lapse();
+        return ctx.reply_encoded(b":0\r\n");
+    }
     let name = std::ffi::CString::new(name).expect("a name of the table");
     let (reply, is_emptied) = notifications::unheard(|| {
         let exists = || is_of_fields && is_heard && ctx.kind_of(database, keys[0]) == Some(KeyType::Hash);
         let existed = exists();
         (ctx.call_as(How::PLAIN, &name, arguments), existed && !exists())
     });
-    if let Some(lapse) = cause.lapse().filter(|_| is_heard) {
-        keys.iter().for_each(|key| announce(lapse.class(), lapse.event(), key));
-    }
+    announce_lapse();
     if is_emptied {
         announce('g', b"del", keys[0]);
     }

@@ -7,7 +7,7 @@ use crate::effects::arguments::{Command, Generator, Samples};
 use crate::effects::{commands_of, data_commands, prepare, samples, send_all, DESCRIBE};
 use crate::lapses::Listener;
 use crate::upgrade::released_module;
-use cluster::{full_run, millis, number_of, seconds, serial, wait_for};
+use cluster::{fetched_server, full_run, millis, number_of, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Fault, Options, Value, PATIENCE};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -73,6 +73,15 @@ impl Stage {
         cluster.calm();
         self.leader = cluster.serving_leader();
         assert_ne!(self.leader, former);
+    }
+
+    /// Makes the former leader step down while it is still cut off.
+    fn await_step_down(&self) {
+        let former = self.former;
+        let hasten = "CONFIG SET raft.request-timeout 50 raft.election-timeout 300";
+        assert!(self.cluster.connect(former).run(hasten).is_ok());
+        wait_for("the step-down", PATIENCE, || self.cluster.field(former, "raft_role") != "leader");
+        assert!(self.cluster.connect(former).run("CONFIG SET raft.election-timeout 20000").is_ok());
     }
 
     /// Lets the former leader back, and returns how many partial and full rollbacks that has taken.
@@ -280,11 +289,7 @@ fn an_expiry_that_is_rolled_back_is_heard_when_the_next_leader_has_it() {
     (0..3).for_each(|node| assert!(stage.cluster.connect(node).run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok()));
     assert!(stage.at_leader().run("SET session v PX 1").is_ok());
     stage.depose(&commands_of("GET session"));
-    let former = stage.former;
-    let hasten = "CONFIG SET raft.request-timeout 50 raft.election-timeout 300";
-    assert!(stage.cluster.connect(former).run(hasten).is_ok());
-    wait_for("the step-down", PATIENCE, || stage.cluster.field(former, "raft_role") != "leader");
-    assert!(stage.cluster.connect(former).run("CONFIG SET raft.election-timeout 20000").is_ok());
+    stage.await_step_down();
     let mut listeners = [0, 1, 2].map(|node| Listener::at(stage.cluster.server_at(node)));
     assert_eq!(stage.at_leader().run("GET session"), Value::Nil);
     stage.heal_by_keys();
@@ -294,4 +299,31 @@ fn an_expiry_that_is_rolled_back_is_heard_when_the_next_leader_has_it() {
         heard.retain(|event| event.contains("session"));
         assert_eq!(heard, ["event@0:expired session"]);
     }
+}
+
+#[test]
+fn arrays_vector_sets_and_expired_fields_pass_through_a_partial_rollback() {
+    let _serial = serial(seconds(240));
+    let (server, server_arguments) =
+        (Some(fetched_server("redis-8.8")), Some("--notify-keyspace-events Eh".into()));
+    let mut stage = Stage::of(Cluster::start_with(&Options { server, server_arguments, ..options() }));
+    send_all(&mut stage.at_leader(), "HSET hash a 1 b 2;HSET retyped a 1 b 2;ARINSERT array a");
+    stage.depose(&commands_of("HSET hash c 3;SET retyped text;ARINSERT array lost"));
+    stage.await_step_down();
+    let mut listener = Listener::at(stage.cluster.server_at(stage.former));
+    let mut leader = stage.at_leader();
+    let committed = "VADD vectors VALUES 2 1 0 a;ARSET unrelated 3 a;ARSET array 1800000000000 far;\
+                     HPEXPIRE hash 50 FIELDS 1 a;HPEXPIRE retyped 50 FIELDS 1 a";
+    send_all(&mut leader, committed);
+    wait_for("the fields to expire", PATIENCE, || {
+        ["HLEN hash", "HLEN retyped"].iter().all(|line| leader.run(line).integer() == 1)
+    });
+    stage.heal_by_keys();
+    leader.run("PUBLISH end 1");
+    let mut heard = listener.heard();
+    heard.sort();
+    assert_eq!(heard, ["event@0:hexpired hash", "event@0:hexpired retyped"]);
+    assert_eq!(stage.cluster.local(stage.former, "DUMP array"), leader.run("DUMP array"));
+    leader.run("DEL array"); // DEBUG DIGEST would never end
+    stage.assert_equal();
 }

@@ -1,8 +1,8 @@
 //! The effects whose keys are known, and what each does with them.
 //!
 //! An effect is listed only if its result on a follower depends on nothing but its words and the keys that it names, and if it
-//! changes no other key. So these are missing: `SWAPDB`, `SORT` with its patterns, and all commands of modules. Commands that
-//! a server replicates as other ones, such as `BLPOP` and `XREADGROUP`, are not in a log.
+//! changes no other key. So these are missing: `SWAPDB`, `SORT` with its patterns, and the commands of loaded modules.
+//! Commands that a server replicates as other ones, such as `BLPOP` and `XREADGROUP`, are not in a log.
 
 use crate::resp::Effect;
 
@@ -27,11 +27,12 @@ pub enum Access<'p> {
 const NAME_BYTES: usize = 24;
 
 /// The effects whose only key is their first argument.
-const ONE_KEY: &str = "append bitfield decr decrby delex delifeq expire expireat geoadd getdel getex getset hdel hexpire \
-    hexpireat hgetdel hgetex hincrby hincrbyfloat hmset hpersist hpexpire hpexpireat hset hsetex hsetnx incr incrby incrbyfloat \
-    increx linsert lpop lpush lpushx lrem lset ltrim persist pexpire pexpireat pfadd psetex restore restore-asking rpop rpush \
-    rpushx sadd set setbit setex setnx setrange spop srem xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex xidmprecord \
-    xnack xsetid xtrim zadd zincrby zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore";
+const ONE_KEY: &str = "append ardel ardelrange arinsert armset arring arseek arset bitfield decr decrby delex \
+    delifeq expire expireat geoadd getdel getex getset hdel hexpire hexpireat hgetdel hgetex hincrby hincrbyfloat \
+    hmset hpersist hpexpire hpexpireat hset hsetex hsetnx incr incrby incrbyfloat increx linsert lpop lpush lpushx \
+    lrem lset ltrim persist pexpire pexpireat pfadd psetex restore restore-asking rpop rpush rpushx sadd set setbit \
+    setex setnx setrange spop srem vadd vrem vsetattr xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex \
+    xidmprecord xnack xsetid xtrim zadd zincrby zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore";
 
 fn has_one_key(name: &[u8]) -> bool {
     static SORTED: std::sync::LazyLock<Vec<&[u8]>> =
@@ -127,6 +128,8 @@ mod tests {
             ("UNLINK a b", "= 2a 2b"),
             ("MSETNX a 1 b 2", "2a 2b < "),
             ("MSETEX 2 a 1 b 2 PXAT 5", "2a 2b < "),
+            ("ARSET a 5 b", "2a < "),
+            ("VADD a VALUES 1 1 b", "2a < "),
             ("XGROUP CREATE s g 0", "2s < "),
             ("LMOVE a b LEFT LEFT", "2a 2b < "),
             ("SMOVE a b m", "2a 2b < "),
@@ -147,7 +150,7 @@ mod tests {
 
     #[test]
     fn what_is_not_understood_is_not_known() {
-        let commands = "SWAPDB 0 1;SORT a BY w* STORE b;JSON.SET a $ 1;VADD a;COPY a b DB\0 1;MOVE a 1 REPLACE;MOVE a x;INCR;\
+        let commands = "SWAPDB 0 1;SORT a BY w* STORE b;JSON.SET a $ 1;TS.ADD a;COPY a b DB\0 1;MOVE a 1 REPLACE;MOVE a x;INCR;\
                         ZUNIONSTORE a 4000000000 b;SELECT x;A_NAME_THAT_IS_LONGER_THAN_ALL a";
         for command in commands.split(';') {
             assert_eq!(described(command), "None", "{command}");

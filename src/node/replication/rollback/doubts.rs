@@ -1,8 +1,9 @@
 //! The doubtful keys of a rollback: which effects add to them, which end a doubt, and which keys are asked for next.
 
 use super::access::{self, Access, Name};
+use crate::model::lapses;
 use crate::model::rollback::{Key, MAX_ASKED_KEYS};
-use crate::resp::{effects, Effect};
+use crate::resp::{effects, encode_command, Effect};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ impl Doubts {
             if !self.admits(effect)? {
                 fed.extend((from < effect.offset).then(|| payload.slice(from..effect.offset)));
                 from = effect.offset + effect.bytes.len();
+                fed.extend(announcement(effect));
             }
             Ok(())
         })?;
@@ -142,6 +144,14 @@ impl Doubts {
         };
         self.keys.into_iter().flat_map(of_database).collect()
     }
+}
+
+/// What is fed in place of a skipped expiry of fields: the deletion without any field, which only announces `hexpired`.
+/// The deletion of a whole key is never skipped.
+fn announcement(skipped: &Effect) -> Option<Bytes> {
+    let ((_, key), mut command) = (lapses::of_effect(skipped)?, Vec::new());
+    encode_command(&mut command, &[skipped.name(), key]);
+    Some(command.into())
 }
 
 fn walk(payload: &[u8], mut visit: impl FnMut(&Effect) -> Result<(), String>) -> Result<(), String> {

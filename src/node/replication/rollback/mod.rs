@@ -34,8 +34,8 @@
 //! eviction are therefore effects like any other. So are the writes to the table of `RAFT.ONCE`. Members and shared users are
 //! not in the dataset.
 //!
-//! Messages are fed as always. A skipped effect causes no keyspace notification, and a restored key causes one. At the end, each
-//! key that was doubtful counts as modified for `WATCH` and `CLIENT TRACKING`.
+//! Messages are fed as always. A skipped effect causes no keyspace notification but `hexpired`, and a restored key causes one.
+//! At the end, each key that was doubtful counts as modified for `WATCH` and `CLIENT TRACKING`.
 
 mod access;
 pub mod answering;

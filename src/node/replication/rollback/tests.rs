@@ -65,6 +65,11 @@ fn effects_that_depend_on_a_doubtful_key_are_skipped_and_spread_the_doubt() {
 }
 
 #[test]
+fn skipped_expiry_of_fields_is_still_announced() {
+    sifts(&mut after("SET a 1"), "hDEL a f; HdEL a g; HDEL a h; hDEL b f", "hDEL a; hDEL b f");
+}
+
+#[test]
 fn a_committed_effect_that_replaces_a_key_ends_its_doubt() {
     let mut rollback = after("MSET a 1 b 1 c 1");
     sifts(
