@@ -3,6 +3,7 @@
 use super::call::parse;
 use crate::link::client::CallError;
 use crate::model::capabilities::{Capabilities, Lack, Transfer};
+use std::collections::BTreeMap;
 
 /// Sent as lines of a name and a value. Unknown names are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -14,6 +15,8 @@ impl Facts {
     pub const MODULE: &str = "module";
     pub const LIBRARY: &str = "library";
     pub const FUNCTION: &str = "function";
+    /// The name of a library and the SHA-256 of its code. Releases up to 0.4 do not send it.
+    pub const CODE: &str = "code";
     /// A setting that bounds the length of a word: its name and its value.
     pub const LIMIT: &str = "limit";
     /// A write whose keys have fixed positions: its name, the first, the last, and the step.
@@ -44,13 +47,28 @@ impl Facts {
     /// Checks that the group with these facts can take keys from `source`.
     pub fn check_source(&self, source: &Facts) -> Result<(), String> {
         match self.capabilities().lack(&source.capabilities(), Transfer::Commands) {
-            None => Ok(()),
+            None => self.check_code(source),
             Some(Lack::Modules(names)) => Err(format!(
                 "the target lacks the module '{}' of the source: load it on all its nodes",
                 names[0]
             )),
             Some(lack) => Err(lack.to_string()),
         }
+    }
+
+    fn check_code(&self, source: &Facts) -> Result<(), String> {
+        let own = self.code_hashes();
+        let differs = |(name, hash): &(&str, &str)| own.get(name).is_some_and(|own| own != hash);
+        match source.code_hashes().into_iter().find(differs) {
+            None => Ok(()),
+            Some((name, _)) => Err(format!(
+                "the library '{name}' has other code at the target than at the source: use FUNCTION LOAD REPLACE where it is outdated"
+            )),
+        }
+    }
+
+    fn code_hashes(&self) -> BTreeMap<&str, &str> {
+        self.all(Facts::CODE).filter_map(|line| line.split_once(' ')).collect()
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -61,6 +79,21 @@ impl Facts {
             libraries: names(Facts::LIBRARY),
             functions: names(Facts::FUNCTION),
             ..Capabilities::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_of_a_library_is_compared_if_both_groups_report_it() {
+        let [one, other, unreported] =
+            ["code shop 01", "code shop 02", ""].map(|code| Facts(format!("library shop\n{code}\n")));
+        assert!(one.check_source(&other).is_err_and(|error| error.contains("'shop' has other code")));
+        for (target, source) in [(&one, &one), (&one, &unreported), (&unreported, &one)] {
+            assert_eq!(target.check_source(source), Ok(()));
         }
     }
 }

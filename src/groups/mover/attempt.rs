@@ -81,6 +81,7 @@ enum Awaited {
     Fence,
     // Of the target.
     Nothing,
+    OwnFacts,
     EndOfRound,
     Complaint,
     Ownership,
@@ -118,9 +119,10 @@ impl Attempt {
 
     /// Returns `None` when the attempt is over. If it is still open then, the next `NEXT` closes it.
     pub fn next(&mut self, last: CallResult, now_us: u64) -> Option<Action> {
-        use Awaited::{Complaint, EndOfRound, Farewell, Nothing, Ownership};
+        use Awaited::{Complaint, EndOfRound, Farewell, Nothing, OwnFacts, Ownership};
         if self.awaited == Farewell
-            || last.is_err() && matches!(self.awaited, Nothing | EndOfRound | Complaint | Ownership)
+            || last.is_err()
+                && matches!(self.awaited, Nothing | OwnFacts | EndOfRound | Complaint | Ownership)
         {
             return None;
         }
@@ -156,7 +158,13 @@ impl Attempt {
                 let [source] = first(bulks(reply)?)?;
                 let source = Facts::decode(&source)?;
                 self.facts.take().map_or(Ok(()), |own| own.check_source(&source))?;
-                self.backlog = Backlog::new(&source);
+                if self.index.is_none() {
+                    self.backlog = Backlog::new(&source);
+                }
+            }
+            Awaited::OwnFacts => {
+                let [own] = first(bulks(reply)?)?;
+                (self.facts, self.backlog.has_new_functions) = (Some(Facts::decode(&own)?), false);
             }
             Awaited::EndOfLog => {
                 self.until = self.backlog.read(reply, &self.arrival)?;
@@ -275,6 +283,11 @@ impl Attempt {
             (Some(scan), ..) => {
                 let cursor = scan.cursor.clone().into();
                 self.ask_source(Awaited::Slice, Step::Scan { slots: self.arrival.slots.clone(), cursor })
+            }
+            // This is checked last, so that an application has time to load its new code in both groups.
+            (None, Some(_), _) if self.backlog.has_new_functions => {
+                self.awaited = Awaited::OwnFacts;
+                Action::Step(To::Own, Step::Facts)
             }
             (None, Some(map), _) => {
                 self.awaited = Awaited::Ownership;

@@ -26,6 +26,8 @@ pub struct Backlog {
     pub fenced_map: Option<Vec<u8>>,
     /// An effect has changed keys that it does not name.
     pub is_void: bool,
+    /// The source's functions have changed since they were compared with the target's.
+    pub has_new_functions: bool,
 }
 
 impl Backlog {
@@ -88,7 +90,8 @@ impl Backlog {
             (b"set", [key, map], DATABASE) if key == KEY => {
                 self.fenced_map = Map::decode(map)?.is_fenced_for(&arrival.attempt).then(|| map.clone());
             }
-            (b"publish" | b"spublish" | b"function" | b"script", ..) => {}
+            (b"function", ..) => self.has_new_functions = true,
+            (b"publish" | b"spublish" | b"script", ..) => {}
             (b"hset", [key, fields @ ..], 0) if once::KEYS.contains(&&key[..]) => {
                 for [field, record] in fields.as_chunks().0.iter().filter(|[field, _]| field != once::USAGE) {
                     Record::Once { field, record }.encode(&mut self.records);

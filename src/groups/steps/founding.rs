@@ -10,6 +10,8 @@ use crate::model::capabilities::Capabilities;
 use crate::resp::{info_databases, Reply};
 use crate::server::slots::rules::{sparing_policy, POLICY};
 use crate::server::slots::{check_name, Map, DATABASE};
+use crate::text::hex;
+use sha2::{Digest, Sha256};
 
 /// Returns `None` for any other step.
 pub fn take(
@@ -108,7 +110,11 @@ pub fn facts(server: &mut impl GroupServer, context: &Context) -> Facts {
         |words: &[&str]| server.call(0, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).ok();
     Capabilities::of(ask).modules.iter().flatten().for_each(|name| facts.add(Facts::MODULE, name));
     for library in libraries(server) {
-        library.field("library_name").and_then(Reply::text).inspect(|name| facts.add(Facts::LIBRARY, name));
+        let Some(name) = library.field("library_name").and_then(Reply::text) else { continue };
+        facts.add(Facts::LIBRARY, &name);
+        if let Some(code) = library.field("library_code").and_then(Reply::bytes) {
+            facts.add(Facts::CODE, format_args!("{name} {}", hex(&Sha256::digest(code))));
+        }
         for function in library.field("functions").into_iter().flat_map(Reply::elements) {
             function.field("name").and_then(Reply::text).inspect(|name| facts.add(Facts::FUNCTION, name));
         }
@@ -133,7 +139,7 @@ pub fn facts(server: &mut impl GroupServer, context: &Context) -> Facts {
 }
 
 fn libraries(server: &mut impl GroupServer) -> Vec<Reply> {
-    list(server, &[b"FUNCTION", b"LIST"])
+    list(server, &[b"FUNCTION", b"LIST", b"WITHCODE"])
 }
 
 /// Empty if the server lacks the command.

@@ -3,6 +3,7 @@
 mod backups;
 mod chaos;
 mod figures;
+mod functions;
 mod held;
 mod hidden;
 mod meanwhile;
