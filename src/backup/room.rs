@@ -4,6 +4,7 @@
 //! with their entries. The entries after the last backup go only for the log, or for a dump that then fits.
 //!
 //! * K10 No lack of room removes the last backup, and a backup goes only after a later one was verified.
+//! * K11 Nothing but duplicates is removed for room unless the removal can free all that is missing.
 
 use super::error::BackupError;
 use super::folder::Folder;
@@ -34,6 +35,8 @@ pub(super) struct Space {
     pub free: u64,
     /// The free bytes that belong to the log; 0 if that is elsewhere.
     pub reserve: u64,
+    /// The part of `reserve` without which the log cannot append. The rest is for its next snapshot.
+    pub append_reserve: u64,
 }
 
 impl Space {
@@ -61,6 +64,8 @@ pub(super) struct Room {
     is_refused: [bool; 3],
     /// The room of the dump that is being copied does not show as free space, so entries must not take any.
     is_dump_tight: bool,
+    /// Older backups are too small to make room for the last entries. Only a new dump can replace the saved ones.
+    pub needs_new_dump: bool,
 }
 
 impl Room {
@@ -97,12 +102,15 @@ impl Room {
         loop {
             let before = space();
             let lack = before.lack(bytes).max(std::mem::take(&mut hidden_lack));
+            let wanted = useful_bytes(&writer.folder, need, lack, before, bytes);
+            if need == Need::Entries {
+                self.needs_new_dump = wanted < lack;
+            }
             if lack == 0 {
                 return Ok(());
             }
-            let is_useful = need != Need::Dump || lack <= removable(&writer.folder);
-            let freed = match is_useful && (is_refused || now >= self.settles_until) {
-                true => free(writer, lack, need, between)?,
+            let freed = match is_refused || now >= self.settles_until {
+                true => free(writer, wanted, need, between)?,
                 false => 0,
             };
             match freed {
@@ -117,7 +125,7 @@ impl Room {
     }
 }
 
-fn no_room(folder: &Folder, Space { free, reserve }: Space) -> BackupError {
+fn no_room(folder: &Folder, Space { free, reserve, .. }: Space) -> BackupError {
     let reason = match reserve {
         0 => format!("its disk has only {} MiB free", free >> 20),
         _ => format!("the log is on the same file system, and needs its last {} MiB", reserve >> 20),
@@ -134,11 +142,26 @@ fn damaged_dumps(folder: &Folder) -> Vec<(PathBuf, u64)> {
     noted.map(|path| (path.clone(), newest.bytes)).collect()
 }
 
-/// The bytes of everything but the last backup.
-fn removable(folder: &Folder) -> u64 {
+/// How much of `lack` is worth freeing in order to write `bytes` (K11). Under a quota `lack` is a guess, and more than
+/// `space` shows.
+fn useful_bytes(folder: &Folder, need: Need, lack: u64, space: Space, bytes: u64) -> u64 {
+    let can_free = |missing: u64| missing == 0 || missing <= removable(folder, need);
+    let lack_to_append = space.append_reserve.saturating_sub(space.free);
+    match need {
+        Need::Entries if can_free(space.lack(bytes)) => lack,
+        Need::Log | Need::Dump if can_free(lack) => lack,
+        Need::Log if can_free(lack_to_append) => lack_to_append,
+        _ => 0,
+    }
+}
+
+/// The bytes that [`free`] can remove: everything but the last backup, whose entries do not go for newer entries.
+fn removable(folder: &Folder, need: Need) -> u64 {
     let dumps = folder.backups.iter().rev().skip(1).map(|backup| backup.bytes);
     let damaged = damaged_dumps(folder).into_iter().map(|(_, bytes)| bytes);
-    dumps.chain(damaged).chain(folder.logs.iter().map(|log| log.bytes)).map(on_disk).sum()
+    let last_backup = folder.backups.last().map_or(0, |backup| backup.index);
+    let logs = folder.logs.iter().filter(|log| need != Need::Entries || log.summary.last < last_backup);
+    dumps.chain(damaged).chain(logs.map(|log| log.bytes)).map(on_disk).sum()
 }
 
 /// Returns the bytes that were freed, which may be fewer than `wanted`.

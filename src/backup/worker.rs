@@ -108,7 +108,7 @@ struct State {
     room: Room,
     /// The last entries could not be saved for lack of room.
     lacks_room: bool,
-    /// The log lacks room, and backups have no more to give. It is then not kept for them either.
+    /// The log lacks room, and backups cannot give enough. It is then not kept for them either.
     is_log_short: bool,
 }
 
@@ -344,11 +344,11 @@ impl State {
 
     /// A function that measures the directory's disk.
     fn space(&self) -> impl Fn() -> Space {
-        let (directory, reserve) =
-            (self.directory.clone().expect("a writer has its directory"), self.view.reserve_bytes);
-        move || Space {
-            free: directory.free_bytes().unwrap_or(u64::MAX),
-            reserve: if directory.is_beside_log() { reserve } else { 0 },
+        let directory = self.directory.clone().expect("a writer has its directory");
+        let reserves = (self.view.reserve_bytes, self.view.append_reserve_bytes);
+        move || {
+            let (reserve, append_reserve) = if directory.is_beside_log() { reserves } else { (0, 0) };
+            Space { free: directory.free_bytes().unwrap_or(u64::MAX), reserve, append_reserve }
         }
     }
 
@@ -403,8 +403,10 @@ impl State {
         let newest = writer.folder.backups.last().map(|backup| (backup.index, backup.time));
         self.dump_failure.take_if(|(_, then)| *then != newest);
         let is_scheduled = schedule.is_due(&writer.folder.times(), time);
-        // The entries after the only backup can go only in favour of a newer one.
-        let is_crowded = self.lacks_room && !self.is_log_short && writer.folder.backups.len() == 1;
+        // The entries after the last backup can go only in favour of a newer one.
+        let is_crowded = self.lacks_room
+            && !self.is_log_short
+            && (writer.folder.backups.len() == 1 || self.room.needs_new_dump);
         let is_due =
             is_scheduled || is_crowded || self.dump_failure.is_some() || self.end(&writer.folder).is_none();
         let View { obstacle, current, asked, rank, is_peer_busy, .. } = self.view;

@@ -37,12 +37,12 @@ fn log_takes_its_room_back_down_to_the_last_intact_backup() {
     let (stage, mut node) = with_four_backups();
     flip(&stage.files(".rdb")[3], 12);
     stage.capacity.set(Some(200 * BLOCK));
-    node.change(|view| view.reserve_bytes = 200 * BLOCK);
+    node.change(|view| (view.reserve_bytes, view.append_reserve_bytes) = (200 * BLOCK, 199 * BLOCK));
     stage.pass(3, &mut [&mut node]);
     assert_eq!((stage.backups(), stage.used()), (vec![40], BLOCK));
     assert!(node.failure().contains("the log is on the same file system"), "{}", node.failure());
     assert_eq!(node.played.report.borrow().saved, Some(stage.last()), "the log is not kept for backups");
-    node.change(|view| (view.reserve_bytes, view.base) = (0, stage.last()));
+    node.change(|view| (view.reserve_bytes, view.append_reserve_bytes, view.base) = (0, 0, stage.last()));
     stage.pass(25, &mut [&mut node]);
     assert_eq!((stage.covered().pop().map(|(_, to)| to), node.failure()), (Some(93), String::new()));
 }
@@ -73,4 +73,33 @@ fn disk_that_refuses_writes_despite_free_space_gets_room_after_a_while() {
     node.faults.is_full.store(false, SeqCst);
     stage.pass(20, &mut [&mut node]);
     assert_eq!((stage.covered(), node.failure()), (vec![(21, 119)], String::new()));
+}
+
+#[test]
+fn backups_stay_if_their_removal_would_not_free_enough() {
+    // The first two disks are too small for the log, and the third has room for the log but for no entries.
+    for (reserve, append_reserve) in [(900, 1), (900, 900), (200, 1)] {
+        let stage = Stage::new();
+        let mut node = stage.start(1);
+        node.change(|view| (view.interval_secs, view.retention_secs) = (2, 1 << 20));
+        stage.pass(5, &mut [&mut node]);
+        let before = (stage.backups(), stage.covered());
+        assert!(before.0.len() > 1);
+        stage.capacity.set(Some(stage.used() + 200 * BLOCK));
+        node.change(|view| {
+            (view.reserve_bytes, view.append_reserve_bytes) = (reserve * BLOCK, append_reserve * BLOCK)
+        });
+        stage.pass(10, &mut [&mut node]);
+        assert_eq!((stage.backups(), stage.covered()), before, "{reserve} {append_reserve}");
+        assert!(node.failure().contains("the log is on the same file system"), "{}", node.failure());
+    }
+}
+
+#[test]
+fn log_takes_only_the_backups_whose_room_it_needs() {
+    let (stage, mut node) = with_four_backups();
+    stage.capacity.set(Some(stage.used()));
+    node.change(|view| (view.reserve_bytes, view.append_reserve_bytes) = (900 * BLOCK, BLOCK));
+    stage.pass(10, &mut [&mut node]);
+    assert_eq!(stage.backups(), [20, 40, 60]);
 }

@@ -51,8 +51,10 @@ pub struct View {
     pub place: Place,
     pub interval_secs: u64,
     pub retention_secs: u64,
-    /// The free bytes that the log's file system must keep.
+    /// The free bytes that the log's file system must keep, to append and for the next snapshot.
     pub reserve_bytes: u64,
+    /// The part of them that it needs to append.
+    pub append_reserve_bytes: u64,
     /// The entry before the first one of the log.
     pub base: Index,
     pub commit: Index,

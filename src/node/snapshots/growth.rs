@@ -94,6 +94,11 @@ impl Growth {
         (self.written_bytes, self.freed_at_us, self.review_at_us) = (left_bytes, None, 0);
     }
 
+    /// Whether the former snapshot may still take room on the disk.
+    pub fn is_freeing(&self, now_us: u64) -> bool {
+        self.freed_at_us.is_none_or(|freed_at_us| now_us < freed_at_us)
+    }
+
     pub fn is_review_due(&self, now_us: u64) -> bool {
         now_us >= self.review_at_us
     }

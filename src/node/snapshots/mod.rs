@@ -173,6 +173,15 @@ impl Snapshots {
         now_us < self.retry_at_us && self.retry_pause_us >= 8 * RETRY_PAUSE_US
     }
 
+    /// The free disk space that the next snapshot needs. It is 0 while the disk may hold two, lest one be counted twice.
+    pub fn needed_bytes(&self, now_us: u64) -> u64 {
+        if self.is_making() || self.transfers.is_installing() || self.growth.is_freeing(now_us) {
+            return 0;
+        }
+        // Attempts may fail because the dataset has grown, perhaps by all that was written.
+        self.newest_bytes() + if self.keep_failing(now_us) { self.growth.written_bytes() } else { 0 }
+    }
+
     /// Whether a snapshot is already wanted or in progress.
     pub fn is_expected(&self) -> bool {
         self.asked || self.making.is_some()

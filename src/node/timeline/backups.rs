@@ -19,8 +19,6 @@ use std::sync::mpsc::Sender;
 const CHUNK_BYTES: usize = 1 << 20;
 /// An entry counts as this much longer than its payload, which bounds their number in a chunk.
 const ENTRY_BYTES: usize = 256;
-/// A larger `raft.log-max-file-size` may only mean that the log is never to be purged.
-const MOST_RESERVED_FOR_LOG: u64 = 1 << 30;
 /// The backup thread hangs if it gives no sign of life for this long.
 const SILENCE_US: u64 = 60_000_000;
 const HANGS: &str = "the disk of raft.backup-dir has not answered for a minute";
@@ -47,6 +45,7 @@ pub(super) struct View<'a> {
     pub raft: &'a Raft,
     /// The last entry that a backup begun now must hold, if a leader is heard.
     pub current: Option<Index>,
+    /// The free space that the next snapshot needs.
     pub snapshot_bytes: u64,
     pub is_copy: bool,
     pub is_stalled: bool,
@@ -176,11 +175,13 @@ impl Backups {
         };
         // The leader comes last, so in a shared directory its clients never wait for a fork.
         let order = |id: NodeId| (raft.leader() == Some(id), id);
+        // An entry that waits for the disk may be longer than a segment.
+        let append_reserve_bytes = settings.log_segment_bytes + raft.bytes_after(raft.durable());
         backups::View {
             interval_secs: settings.backup_interval_secs,
             retention_secs: settings.backup_retention_secs,
-            reserve_bytes: (2 * (view.snapshot_bytes + settings.log_segment_bytes))
-                .saturating_add(settings.log_max_file_bytes.min(MOST_RESERVED_FOR_LOG)),
+            reserve_bytes: append_reserve_bytes + view.snapshot_bytes,
+            append_reserve_bytes,
             base: raft.base().index,
             commit: raft.commit(),
             current,

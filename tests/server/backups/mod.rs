@@ -217,6 +217,22 @@ fn oldest_backups_give_their_room_to_the_log() {
 }
 
 #[test]
+fn backups_stay_and_continue_while_the_log_has_room() {
+    let _serial = serial(seconds(120));
+    require!(can_mount(), "the right to mount");
+    let setup = Setup { disk_mb: Some(24), ..Setup::with_module() };
+    let arguments = ["backup-dir=.", "log-max-file-size=1mb", "log-segment-size=256kb"];
+    let node = lone_node(arguments.iter().fold(setup, |setup, it| setup.module_argument(it)));
+    for round in 0..3 {
+        assert!(node.connect().run(&format!("SET k {round}")).is_ok());
+        back_up(&node);
+        // The disk could not hold such a log, but has room for many more segments.
+        assert!(node.connect().run("CONFIG SET raft.log-max-file-size 64mb").is_ok());
+    }
+    assert_eq!(listed(&node, "backup").len(), 4);
+}
+
+#[test]
 fn backups_follow_a_late_mount_and_wait_after_an_unmount() {
     let _serial = serial(seconds(120));
     require!(can_mount(), "the right to mount");
