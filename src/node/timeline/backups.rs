@@ -46,7 +46,7 @@ pub(super) struct View<'a> {
     /// The last entry that a backup begun now must hold, if a leader is heard.
     pub current: Option<Index>,
     /// The free space that the next snapshot needs.
-    pub snapshot_bytes: u64,
+    pub next_snapshot_bytes: u64,
     pub is_copy: bool,
     pub is_stalled: bool,
     pub cannot_snapshot: bool,
@@ -180,7 +180,7 @@ impl Backups {
         backups::View {
             interval_secs: settings.backup_interval_secs,
             retention_secs: settings.backup_retention_secs,
-            reserve_bytes: append_reserve_bytes + view.snapshot_bytes,
+            reserve_bytes: append_reserve_bytes + view.next_snapshot_bytes,
             append_reserve_bytes,
             base: raft.base().index,
             commit: raft.commit(),

@@ -138,7 +138,7 @@ impl Node {
                     settings: &self.settings,
                     raft: &self.raft,
                     current: self.current_index(),
-                    snapshot_bytes: self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes),
+                    next_snapshot_bytes: self.snapshots.needed_bytes(world.now_us()),
                     is_copy: self.copies.is_copy(),
                     is_stalled: self.is_stalled(),
                     cannot_snapshot: self.cannot_snapshot(world),
