@@ -29,6 +29,7 @@ pub struct Story {
 fn kind(call: &Call) -> String {
     let words = untagged(&call.request);
     let step = match words[0] {
+        b"RAFT.FORWARD" if words.len() == 1 => b"",
         // A proof has a user in this place, whose name is in lower case. A pipeline is asked for in place of receipts.
         b"RAFT.FORWARD" if words[1] != b"PIPELINE" && words[1][0].is_ascii_uppercase() => words[1],
         b"RAFT.NODE" | b"RAFT.RESTORING" => words[1],
