@@ -313,6 +313,10 @@ impl<H: Handles> Follower<H> {
         self.release_reports(host, if host.admits().leads() { u64::MAX } else { host.last_barrier() });
         self.settle_doubts(host);
         self.send_due(host, None);
+        let expired = self.pool.borrow_mut().take_expired(host.now());
+        expired
+            .into_iter()
+            .for_each(|client| host.carry_out(Effect::TellRaft(ToLinks::EndForward { client })));
         if self.clients.borrow().is_empty() {
             host.receipts().set_awaited(false);
         }
@@ -464,7 +468,7 @@ impl<H: Handles> Follower<H> {
     }
 
     pub(super) fn give_back(&self, host: &mut impl Host<H>, connection: u64, is_clean: bool) {
-        if !self.pool.borrow_mut().take_back(connection, is_clean) {
+        if !self.pool.borrow_mut().take_back(connection, is_clean, host.now()) {
             host.carry_out(Effect::TellRaft(ToLinks::EndForward { client: connection }));
         }
     }

@@ -4,6 +4,8 @@
 //! batch neither waits for a key nor leaves a transaction open. Only so many of those are at a leader at a time, and the other
 //! clients stand in line. So thousands of clients neither fill the leader's `maxclients`, nor make a handshake each with a new leader.
 //!
+//! A connection that nobody has used for [`IDLE_FOR`] is closed, so a burst does not keep places at the leader.
+//!
 //! A connection is only a number here. The raft thread opens it when a batch needs it.
 
 use crate::link::ForwardedSession;
@@ -18,6 +20,9 @@ pub const USERS: usize = 1024;
 const PUBLISHERS: usize = 16;
 /// No connection is opened for this long after the leader has refused one for its `maxclients`.
 const FULL_FOR: Duration = Duration::from_secs(1);
+
+/// An unused connection stays open for this long. The next command then pays for a new handshake.
+pub const IDLE_FOR: Duration = Duration::from_secs(5);
 
 /// The connections of users, and those in the session of a publisher, are kept apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +53,17 @@ struct Loan {
     brief_at: Option<u64>,
 }
 
+struct Idle {
+    connection: u64,
+    /// The session of its last batch.
+    forwarded_session: Rc<ForwardedSession>,
+    since: Duration,
+}
+
 #[derive(Default)]
 struct Shelf {
-    /// Each with the session that it last had. The most recently used one is last.
-    idle: Vec<(u64, Rc<ForwardedSession>)>,
+    /// The most recently used connection is last, and is lent first. So the connections beyond the present need expire.
+    idle: Vec<Idle>,
     /// The number of brief batches at each node. Those at a former leader keep nobody from the next one.
     brief: FxHashMap<u64, usize>,
     /// The clients that wait for a connection.
@@ -93,9 +105,9 @@ impl Pool {
             && self.shelves[kind as usize].idle.len() + self.brief(kind, node) < kind.limit();
         let shelf = &mut self.shelves[kind as usize];
         // A change of session costs a round trip each time.
-        let fitting = shelf.idle.iter().rposition(|(_, last)| last == forwarded_session);
+        let fitting = shelf.idle.iter().rposition(|idle| idle.forwarded_session == *forwarded_session);
         let connection = match fitting.or((!may_open && !shelf.idle.is_empty()).then_some(0)) {
-            Some(at) => shelf.idle.remove(at).0,
+            Some(at) => shelf.idle.remove(at).connection,
             None => {
                 self.last += 1;
                 self.last
@@ -115,7 +127,7 @@ impl Pool {
     }
 
     /// Ends a loan, and returns whether the connection is kept. `is_clean`: the leader keeps nothing on it for its client.
-    pub fn take_back(&mut self, connection: u64, is_clean: bool) -> bool {
+    pub fn take_back(&mut self, connection: u64, is_clean: bool, now: Duration) -> bool {
         let Loan { forwarded_session, brief_at, .. } = self.loans.remove(&connection).expect("it was lent");
         let kind = Kind::of(&forwarded_session);
         let shelf = &mut self.shelves[kind as usize];
@@ -123,8 +135,18 @@ impl Pool {
             *shelf.brief.get_mut(&node).expect("it was counted") -= 1;
         }
         let is_kept = is_clean && shelf.idle.len() < kind.limit();
-        shelf.idle.extend(is_kept.then_some((connection, forwarded_session)));
+        shelf.idle.extend(is_kept.then_some(Idle { connection, forwarded_session, since: now }));
         is_kept
+    }
+
+    /// Takes out the connections that have been idle for too long. The caller closes them.
+    pub fn take_expired(&mut self, now: Duration) -> Vec<u64> {
+        let mut expired = Vec::new();
+        for shelf in &mut self.shelves {
+            let count = shelf.idle.iter().take_while(|idle| idle.since + IDLE_FOR <= now).count();
+            expired.extend(shelf.idle.drain(..count).map(|idle| idle.connection));
+        }
+        expired
     }
 
     /// The leader has refused this connection for its `maxclients`. Returns whether its client can wait for another one.
@@ -171,7 +193,7 @@ mod tests {
             [Some(2), Some(3), None].map(|node| pool.next_in_line(node, NOW)),
             [None, Some(8), Some(9)]
         );
-        assert!(pool.take_back(lent[5], true));
+        assert!(pool.take_back(lent[5], true, NOW));
         assert_eq!(pool.next_in_line(Some(2), NOW), Some(10));
         assert_eq!(pool.lend(10, &forwarded_session(1), 2, true, NOW), Some(lent[5]));
     }
@@ -181,8 +203,22 @@ mod tests {
         let mut pool = Pool::default();
         for (database, is_clean, expected) in [(0, true, 1), (1, true, 2), (0, false, 1), (0, true, 3)] {
             assert_eq!(pool.lend(7, &forwarded_session(database), 2, true, NOW), Some(expected));
-            pool.take_back(expected, is_clean);
+            pool.take_back(expected, is_clean, NOW);
         }
+    }
+
+    #[test]
+    fn one_busy_client_does_not_keep_the_connections_of_a_past_burst() {
+        let (mut pool, session) = (Pool::default(), forwarded_session(0));
+        let burst = [7, 8, 9].map(|client| pool.lend(client, &session, 2, true, NOW).unwrap());
+        burst.into_iter().for_each(|connection| assert!(pool.take_back(connection, true, NOW)));
+        for now in (1..5).map(|step| NOW + IDLE_FOR * step / 5) {
+            let connection = pool.lend(7, &session, 2, true, now).unwrap();
+            pool.take_back(connection, true, now);
+            assert_eq!(pool.take_expired(now), []);
+        }
+        assert_eq!(pool.take_expired(NOW + IDLE_FOR), burst[..2]);
+        assert_eq!(pool.take_expired(NOW + 2 * IDLE_FOR), burst[2..]);
     }
 
     #[test]
@@ -190,9 +226,9 @@ mod tests {
         let mut pool = Pool::default();
         let [taken, refused] =
             [7, 8].map(|client| pool.lend(client, &forwarded_session(0), 2, true, NOW).unwrap());
-        assert!(pool.note_full(refused, 2, NOW) && !pool.take_back(refused, false));
+        assert!(pool.note_full(refused, 2, NOW) && !pool.take_back(refused, false, NOW));
         assert_eq!(pool.lend(8, &forwarded_session(1), 2, true, NOW), None);
-        pool.take_back(taken, true);
+        pool.take_back(taken, true, NOW);
         assert_eq!(pool.lend(8, &forwarded_session(1), 2, true, NOW), Some(taken));
         assert!(!pool.note_full(taken, 2, NOW), "there is no other");
     }
