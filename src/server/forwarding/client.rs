@@ -50,6 +50,10 @@ pub struct Client<H: Handles> {
     /// It has found no connection of this kind for its next batch.
     pub lacks: Option<Kind>,
     pub attempts: Attempts,
+    /// The term in which its first command was due.
+    first_term: Option<u64>,
+    /// Its commands have met a failure or a change of leader, so the client may have given up on them.
+    pub is_interrupted: bool,
 }
 
 /// The session of a message. The leader checks the rights of a shared user again, as this node may lag.
@@ -78,6 +82,25 @@ impl<H: Handles> Client<H> {
             is_spent: false,
             lacks: None,
             attempts: Attempts::new(host.leader_wait(), host.now()),
+            first_term: None,
+            is_interrupted: false,
+        }
+    }
+
+    /// Records the term of the present leader, or that there is no leader.
+    pub fn note_term(&mut self, term: Option<u64>) {
+        self.is_interrupted |= term.is_none_or(|term| *self.first_term.get_or_insert(term) != term);
+    }
+
+    /// Fails if the client has closed its connection during an interruption (P14). The server does not read a client that
+    /// has placeholders, so it has not noticed.
+    ///
+    /// A client that has closed only its sending side, as `nc` does, looks the same and still waits for replies. Therefore
+    /// commands that meet no interruption are always sent.
+    pub fn check_presence(&self, host: &impl Host<H>) -> Result<(), Disconnect> {
+        match self.is_interrupted && host.is(Fact::HasHungUp(self.id)) {
+            true => Err(Disconnect::HungUp),
+            false => Ok(()),
         }
     }
 

@@ -144,7 +144,9 @@ impl<H: Handles> Follower<H> {
             let Some(client) = clients.get_mut(&id) else { continue };
             let Some(since) = client.flight.doubt.as_ref().map(|doubt| doubt.since) else { continue };
             let settled = if self.doubts.borrow().is_final(client) {
-                client.flight.settle(&client.pipeline.sent_writes().collect::<Vec<_>>())
+                // After the replies the server would read the commands that a closed connection has left in its socket.
+                let may_write: Vec<bool> = client.pipeline.sent_writes().collect();
+                client.check_presence(host).and_then(|()| client.flight.settle(&may_write))
             } else if now < since + host.leader_wait() + GRACE {
                 self.doubts.borrow_mut().clients.push(id);
                 continue;

@@ -377,6 +377,7 @@ impl<H: Handles> Follower<H> {
         term: u64,
         now: Duration,
     ) -> Result<(), Disconnect> {
+        client.note_term(leader.map(|_| term));
         let awaits_login = leader.is_some() && host.is(Fact::AwaitsLogin(client.id));
         while let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) {
             let declined = self.declined[Kind::of(&first.forwarded_session) as usize]
@@ -392,10 +393,12 @@ impl<H: Handles> Follower<H> {
                     || leader.is_none() && host.is(Fact::IsRemoved)
                     || awaits_login && !client.attempts.may_await_login(now) =>
                 {
+                    client.check_presence(host)?;
                     let refusal = refusal(host);
                     client.refuse(host, &refusal)?
                 }
                 (_, Some(leader)) if client.attempts.may_send(now) && !awaits_login => {
+                    client.check_presence(host)?;
                     if client.pipeline.continues() && (client.batch.1, client.term) != (leader.0, term) {
                         client.rewind(&self.library)?;
                         self.release(host, client);
@@ -529,6 +532,10 @@ impl<H: Handles> Follower<H> {
         outcome: BatchOutcome,
     ) -> Result<(), Disconnect> {
         client.is_spent |= !matches!(outcome, BatchOutcome::Replies(_) | BatchOutcome::Note(_));
+        client.is_interrupted |= matches!(
+            outcome,
+            BatchOutcome::InDoubt { .. } | BatchOutcome::Elsewhere { .. } | BatchOutcome::NotSent(_)
+        );
         let can_wait = |client: &Client<H>| {
             let connection = client.connection.expect("it has carried the batch");
             self.pool.borrow_mut().note_full(connection, client.batch.1, host.now())

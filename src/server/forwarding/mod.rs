@@ -17,6 +17,7 @@
 //! * P7: A connection to the leader passes to another client only without a command, a transaction or a watched key.
 //! * P8: A script that a client of this node has loaded or run is in the cache of whichever server executes its commands.
 //! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
+//! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection.
 //!
 //! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, and P12 and P13 are in `node/timeline/`.
 

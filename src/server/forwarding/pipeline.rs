@@ -116,6 +116,8 @@ pub enum Disconnect {
     TimedOut,
     #[error("the leader closes the connection each time that it gets its command")]
     Repeated,
+    #[error("it has closed its connection while its command was waiting for a leader")]
+    HungUp,
     #[error("this node shuts down while it waits for a key")]
     Shutdown,
     #[error("its transaction cannot be continued")]
