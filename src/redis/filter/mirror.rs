@@ -53,9 +53,6 @@ pub fn note(state: &'static Serving, command: &Filtered) {
         _ if is(b"client") && count > 2 && (command.has(1, "tracking") || command.has(1, "caching")) => {
             note_tracking(state, command)
         }
-        _ if is(b"client") && command.has(1, "kill") && !state.is_in_command() => {
-            state.forwarding.nodes.collect(&mut forwarding::host(state))
-        }
         _ if count > 2 && (is(b"client") || is(b"config")) => note_library(state, command),
         _ if is_pop(name) && state.context.runs_script() => state.wind_down.workers.script_pops(),
         _ if lets_fields_expire(name) => state.quirks.has_field_expiry.set(true),

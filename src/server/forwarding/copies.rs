@@ -12,6 +12,8 @@ struct Copy {
     number: u64,
     bytes: Vec<u8>,
     room: usize,
+    /// The connection is lost, so its remaining output goes only into the copy.
+    is_diverted: bool,
 }
 
 #[derive(Default)]
@@ -35,7 +37,7 @@ impl Copies {
     pub(super) fn begin(&self, socket: Socket) {
         let mut table = self.lock();
         table.last += 1;
-        let copy = Copy { number: table.last, bytes: Vec::new(), room: MAX_BYTES };
+        let copy = Copy { number: table.last, bytes: Vec::new(), room: MAX_BYTES, is_diverted: false };
         table.copies.insert(socket, copy);
         self.has_any.store(true, SeqCst);
     }
@@ -44,6 +46,15 @@ impl Copies {
         let mut table = self.lock();
         table.copies.remove(&socket);
         self.has_any.store(!table.copies.is_empty(), SeqCst);
+    }
+
+    pub(super) fn divert(&self, socket: Socket) {
+        self.lock().copies.entry(socket).and_modify(|copy| copy.is_diverted = true);
+    }
+
+    /// Whether a write must be reported to [`Copies::add`] as complete, without being offered to the gate or the socket.
+    pub fn is_diverted(&self, socket: Socket) -> bool {
+        self.lock().copies.get(&socket).is_some_and(|copy| copy.is_diverted)
     }
 
     /// To be asked before a write. The next batch may have begun when a thread reports that write, so each copy has a number.

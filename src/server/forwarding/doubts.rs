@@ -79,9 +79,6 @@ impl<H: Handles> Follower<H> {
         if client.flight.is_hung_up {
             return Err(Disconnect::Shutdown);
         }
-        if client.losses > MAX_LOSSES {
-            return Err(Disconnect::Repeated);
-        }
         if !client.pipeline.sent_writes().any(|may_write| may_write) {
             return self.send_again(host, client);
         }
@@ -92,6 +89,9 @@ impl<H: Handles> Follower<H> {
 
     /// The unanswered commands have had no effect. They look for a leader as new ones do.
     pub(super) fn send_again(&self, host: &impl Host<H>, client: &mut Client<H>) -> Result<(), Disconnect> {
+        if client.losses > MAX_LOSSES {
+            return Err(Disconnect::Repeated);
+        }
         self.resent.set(self.resent.get() + client.pipeline.take_back() as u64);
         client.restart_wait(host);
         if client.pipeline.first().is_some_and(|first| first.verb == Verb::Block) {

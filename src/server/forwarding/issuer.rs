@@ -124,11 +124,14 @@ impl Issuer {
         }
     }
 
-    /// The connection is gone. A command without a reply may yet write, as that of a module's thread does.
-    pub fn end(&mut self, copies: &Copies, nonce: &[u8]) {
-        self.socket.into_iter().for_each(|socket| _ = copies.take(socket, &mut self.output));
-        self.end_copy(copies);
-        self.read(nonce);
+    /// The connection has ended, and the server is about to drop the replies that it could not write. They go into the last
+    /// receipt. A command without a reply may yet write, as that of a module's thread does.
+    pub fn end<H: Handles>(&mut self, host: &mut impl Host<H>, nonce: &[u8]) {
+        if let Some(socket) = self.socket.filter(|_| self.is_active()) {
+            host.copies().divert(socket);
+            self.collect(host, nonce);
+        }
+        self.end_copy(host.copies());
         if self.replies < self.begun() {
             self.active_since = self.active_since.map(|_| 0);
         }

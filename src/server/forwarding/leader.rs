@@ -102,13 +102,13 @@ impl Nodes {
             .is_some_and(|found| found.secret.is_some() && !found.is_outdated)
     }
 
-    pub(super) fn forget<H: Handles>(&self, host: &impl Host<H>, client: u64) {
+    pub(super) fn forget<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
         let Some(Connection { issuer: Some(mut issuer), nonce, .. }) =
             self.connections.borrow_mut().remove(&client)
         else {
             return;
         };
-        issuer.end(host.copies(), nonce.as_bytes());
+        issuer.end(host, nonce.as_bytes());
         self.due.borrow_mut().ended.extend(Some(issuer).filter(Issuer::is_active));
     }
 
@@ -210,18 +210,14 @@ impl Nodes {
 
     /// `RAFT.FORWARD CLOSE`: a node has lost the connection with this nonce, which carried `batch`. The gate must be open.
     pub fn close<H: Handles>(&self, host: &mut impl Host<H>, nonce: &[u8], batch: BatchName) {
-        let mut connections = self.connections.borrow_mut();
-        let found = connections.iter_mut().find(|(_, connection)| connection.nonce.as_bytes() == nonce);
-        let client = found.map(|(client, connection)| {
-            connection.is_fenced = true;
-            connection.issuer.iter_mut().for_each(|issuer| issuer.collect(host, nonce));
-            *client
-        });
+        let connections = self.connections.borrow();
+        let found = connections.iter().find(|(_, connection)| connection.nonce.as_bytes() == nonce);
+        let client = found.map(|(client, _)| *client);
         drop(connections);
         if let Some(client) = client {
-            host.carry_out(Effect::CutOff(client));
             // The server frees the client later, and its last receipt must come before the closing.
             self.forget(host, client);
+            host.carry_out(Effect::CutOff(client));
             let connection = Connection { is_pipelined: true, is_fenced: true, ..Connection::default() };
             self.connections.borrow_mut().insert(client, connection);
         }
@@ -234,16 +230,6 @@ impl Nodes {
         let mut connections = self.connections.borrow_mut();
         let found = connections.get_mut(&client).filter(|found| found.is_pipelined && found.issuer.is_none());
         found.map(|connection| connection.is_fenced = true).is_some()
-    }
-
-    /// Takes the replies that the receipts of this turn will need. To be called before a command that closes clients.
-    pub fn collect<H: Handles>(&self, host: &mut impl Host<H>) {
-        let mut connections = self.connections.borrow_mut();
-        for client in &self.due.borrow().active {
-            if let Some(Connection { issuer: Some(issuer), nonce, .. }) = connections.get_mut(client) {
-                issuer.collect(host, nonce.as_bytes());
-            }
-        }
     }
 
     /// Logs the receipts of this turn. All its effects are in the stream, and the gate has yet to close its batch.

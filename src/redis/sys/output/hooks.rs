@@ -97,6 +97,11 @@ fn intercept<'b, const KIND: usize>(
 ) -> c_int {
     let (fd, is_polled) = (connection.fd(), connection.has_write_handler());
     let copy = super::copies().of(fd);
+    if let Some(number) = copy.filter(|_| super::copies().is_diverted(fd)) {
+        let length = pieces.clone().map(<[u8]>::len).sum::<usize>().min(c_int::MAX as usize);
+        super::copies().add(fd, number, pieces, length);
+        return length as c_int;
+    }
     let (is_inspected, offer) = with_gate(|gate| {
         let is_inspected = gate.inspect(fd, pieces.clone(), super::moment());
         let offer = match KIND {
