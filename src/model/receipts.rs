@@ -17,10 +17,12 @@
 //!   ends a split turn says so.
 
 use crate::consensus::Term;
+use crate::link::hexadecimal;
 use crate::resp::{self, CommandWalk, Limits};
 use bytes::Bytes;
-use std::fmt;
 use std::io::Write;
+
+pub use crate::link::{BatchName, Tag};
 
 /// The first version of the peer protocol whose nodes give receipts, and hide them from `RAFT.CHANGES`.
 pub const SINCE_VERSION: u32 = 4;
@@ -31,64 +33,6 @@ const JOINED: &[u8] = b"raft joined ";
 const PING: &[u8] = b"*2\r\n$4\r\nPING\r\n$";
 /// The records of one remark end with the first beyond this size, and none has more output. So no remark is a long command.
 const PIECE_BYTES: usize = 64 << 10;
-
-/// Names a batch among those of all nodes and times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchName {
-    /// A random number of the forwarding process.
-    pub origin: u64,
-    pub client: u64,
-    pub number: u64,
-}
-
-impl fmt::Display for BatchName {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:x}.{:x}.{:x}", self.origin, self.client, self.number)
-    }
-}
-
-impl BatchName {
-    pub fn parse(word: &[u8]) -> Option<BatchName> {
-        numbers(word).map(|[origin, client, number]| BatchName { origin, client, number })
-    }
-}
-
-fn hexadecimal(word: &[u8]) -> Option<u64> {
-    u64::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok()
-}
-
-fn numbers<const COUNT: usize>(word: &[u8]) -> Option<[u64; COUNT]> {
-    let (mut words, mut numbers) = (word.split(|byte| *byte == b'.'), [0; COUNT]);
-    for number in &mut numbers {
-        *number = hexadecimal(words.next()?)?;
-    }
-    words.next().is_none().then_some(numbers)
-}
-
-/// The word before the first command of a batch. The leader's filter takes it off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tag {
-    pub name: BatchName,
-    /// No leader of another term may execute the batch.
-    pub term: Term,
-    /// The number of commands up to the last one that may write.
-    pub writes: usize,
-}
-
-impl Tag {
-    pub const PREFIX: &'static str = "raft:";
-
-    pub fn encode(&self) -> Bytes {
-        let mut word = Vec::with_capacity(64);
-        write!(word, "{}{}.{:x}.{:x}", Tag::PREFIX, self.name, self.term, self.writes).expect("to memory");
-        word.into()
-    }
-
-    pub fn parse(word: &[u8]) -> Option<Tag> {
-        let [origin, client, number, term, writes] = numbers(word.strip_prefix(Tag::PREFIX.as_bytes())?)?;
-        Some(Tag { name: BatchName { origin, client, number }, term, writes: writes.try_into().ok()? })
-    }
-}
 
 /// Collects the receipts of a turn as the arguments of `PING`s.
 #[derive(Default)]

@@ -9,9 +9,11 @@ mod former_leaders;
 mod names;
 mod proof;
 mod session;
+mod tag;
 
 pub use answers::Aside;
 pub use proof::{challenge, proof, proven_secret, ForwardedSession};
+pub use tag::{hexadecimal, BatchName, Tag};
 
 use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
 use crate::link::reactor::{Class, Reactor, Readiness};
@@ -54,7 +56,7 @@ pub struct Forward {
     /// The batch continues a transaction, so a new connection cannot carry it.
     pub continues: bool,
     /// The word before the first command, for a server that gives receipts.
-    pub tag: Option<Bytes>,
+    pub tag: Option<Tag>,
 }
 
 /// A report on batch `number` of a client.

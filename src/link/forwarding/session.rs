@@ -18,7 +18,7 @@ use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
 use crate::link::socket::{Filled, Socket};
-use crate::link::{BatchOutcome, Forward, PeerIdentity};
+use crate::link::{BatchOutcome, Forward, PeerIdentity, Tag};
 use crate::resp::{encode_command, parse_reply, write_array_header, write_bulk, Reply, ReplyEnd, RespError};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
@@ -141,8 +141,8 @@ impl Session {
         self.step == Step::Reply && self.tag().is_none()
     }
 
-    fn tag(&self) -> Option<&Bytes> {
-        self.request.as_ref()?.tag.as_ref().filter(|_| self.service == Service::Receipts)
+    fn tag(&self) -> Option<Tag> {
+        self.request.as_ref()?.tag.filter(|_| self.service == Service::Receipts)
     }
 
     /// Whether the session is idle and fit for `request`, and the server has not closed the connection meanwhile.
@@ -313,7 +313,7 @@ impl Session {
             return;
         }
         let end = if self.service == Service::Single { self.answered + 1 } else { commands.len() };
-        let mut tag = self.tag().filter(|_| self.sent == 0).cloned();
+        let mut tag = self.tag().filter(|_| self.sent == 0).map(|tag| tag.on(&self.nonce).encode());
         let output = &mut self.socket.as_mut().expect("it is connected").output;
         for command in &commands[self.sent..end] {
             self.is_queuing = is_queuing_after(command).unwrap_or(self.is_queuing);

@@ -62,7 +62,7 @@ impl Doubts {
 
     fn is_final<H: Handles>(&self, client: &Client<H>) -> bool {
         let (origin, term) = self.term;
-        client.flight.is_closed
+        client.flight.is_closed()
             || client.flight.name.is_some_and(|name| name.origin == origin && client.term < term)
     }
 }
@@ -106,9 +106,7 @@ impl<H: Handles> Follower<H> {
         for news in logged {
             match news {
                 Logged::Receipt(receipt) => {
-                    if let Some(client) =
-                        clients.get_mut(&receipt.client).filter(|it| it.batch.0 == receipt.number)
-                    {
+                    if let Some(client) = clients.get_mut(&receipt.client).filter(|it| it.is_sending()) {
                         client.flight.add(receipt);
                     }
                 }
@@ -181,7 +179,7 @@ impl<H: Handles> Follower<H> {
                 b"RAFT.FORWARD",
                 b"CLOSE",
                 &flight.doubt.as_ref()?.nonce,
-                flight.name?.to_string().as_bytes(),
+                flight.name_in_doubt()?.to_string().as_bytes(),
             ]))
         };
         let mut commands: Vec<Bytes> = doubts.clients.iter().filter_map(closing).collect();

@@ -13,6 +13,38 @@ pub struct Doubt {
     pub since: Duration,
 }
 
+/// What the receipts with one name say.
+#[derive(Default)]
+struct Record {
+    number: u64,
+    begun: usize,
+    output: Vec<u8>,
+    has_gap: bool,
+    is_closed: bool,
+}
+
+impl Record {
+    fn add(&mut self, receipt: Receipt) {
+        if receipt.is_last {
+            self.is_closed = true;
+        } else if receipt.offset == self.output.len() {
+            self.begun = receipt.begun;
+            self.output.extend_from_slice(&receipt.output);
+        } else {
+            self.has_gap = true;
+        }
+    }
+
+    fn answers(&self) -> usize {
+        let mut rest = &self.output[..];
+        let answers = std::iter::from_fn(|| {
+            rest = &rest[ReplyEnd::default().find(rest).ok()??..];
+            Some(())
+        });
+        answers.count()
+    }
+}
+
 #[derive(Default)]
 pub struct Flight {
     /// Present if the batch has a tag.
@@ -22,10 +54,9 @@ pub struct Flight {
     pub doubt: Option<Doubt>,
     /// A shutdown has ended the wait of its blocking command, which must not be sent again.
     pub is_hung_up: bool,
-    /// The leader has closed its connection, and all its receipts are here.
-    pub is_closed: bool,
-    begun: usize,
-    output: Vec<u8>,
+    /// The full name of the batch is known only once it is in doubt. Until then the receipts of a clone's batch are kept
+    /// too, apart from its own (P15).
+    records: Vec<Record>,
     /// A receipt may be missing for good.
     has_gap: bool,
     /// The log ends within this turn of the leader, whose receipts come with its last entry.
@@ -37,15 +68,32 @@ impl Flight {
         Flight { name, ..Flight::default() }
     }
 
+    /// Takes a receipt for any batch of this client.
     pub fn add(&mut self, receipt: Receipt) {
-        if receipt.is_last {
-            self.is_closed = true;
-        } else if receipt.offset == self.output.len() {
-            self.begun = receipt.begun;
-            self.output.extend_from_slice(&receipt.output);
-        } else {
-            self.has_gap = true;
+        if !self.name.is_some_and(|name| name.may_become(receipt.number)) {
+            return;
         }
+        let at =
+            self.records.iter().position(|record| record.number == receipt.number).unwrap_or_else(|| {
+                self.records.push(Record { number: receipt.number, ..Record::default() });
+                self.records.len() - 1
+            });
+        self.records[at].add(receipt);
+    }
+
+    /// The name under which the batch was sent, if its connection has ended.
+    pub fn name_in_doubt(&self) -> Option<BatchName> {
+        Some(self.name?.on(&self.doubt.as_ref()?.nonce))
+    }
+
+    fn own_record(&self) -> Option<usize> {
+        let name = self.name_in_doubt()?;
+        self.records.iter().position(|record| record.number == name.number)
+    }
+
+    /// Whether the leader has closed the connection of a batch in doubt, and all its receipts are here.
+    pub fn is_closed(&self) -> bool {
+        self.own_record().is_some_and(|at| self.records[at].is_closed)
     }
 
     pub fn note_gap(&mut self) {
@@ -59,19 +107,15 @@ impl Flight {
 
     /// Whether the log counts a command as begun whose reply only its leader can still give.
     pub fn lacks_reply(&self) -> bool {
-        let mut rest = &self.output[..];
-        let answers = std::iter::from_fn(|| {
-            rest = &rest[ReplyEnd::default().find(rest).ok()??..];
-            Some(())
-        });
-        answers.count().max(self.answered) < self.begun
+        self.records.iter().any(|record| record.answers().max(self.answered) < record.begun)
     }
 
     /// What the connection would have brought, once the log is final. No command after these replies has had an effect.
     /// `may_write` tells that for each unanswered command of the batch.
     pub fn settle(&mut self, may_write: &[bool]) -> Result<Vec<BatchOutcome>, Disconnect> {
+        let record = self.own_record().map(|at| self.records.swap_remove(at)).unwrap_or_default();
         let nonce = self.doubt.take().expect("only a batch in doubt is settled").nonce;
-        let (mut output, mut outcomes) = (Bytes::from(std::mem::take(&mut self.output)), Vec::new());
+        let (mut output, mut outcomes) = (Bytes::from(record.output), Vec::new());
         let mut replies = 0;
         while let Ok(Some(length)) = ReplyEnd::default().find(&output) {
             let answer = output.split_to(length);
@@ -87,8 +131,8 @@ impl Flight {
         let mut unanswered =
             (self.answered..).zip(may_write).filter(|(at, writes)| *at >= replies && **writes);
         match unanswered.next() {
-            Some(_) if self.has_gap || self.split_turn.is_some() => Err(Disconnect::Gap),
-            Some((at, _)) if at < self.begun => Err(Disconnect::NoReply),
+            Some(_) if self.has_gap || record.has_gap || self.split_turn.is_some() => Err(Disconnect::Gap),
+            Some((at, _)) if at < record.begun => Err(Disconnect::NoReply),
             _ => Ok(outcomes),
         }
     }

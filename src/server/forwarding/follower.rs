@@ -27,8 +27,9 @@ use crate::server::commands::{Class, Known};
 use crate::server::guests::REFUSAL as FULL;
 use crate::server::routing::{leader_elsewhere, redirection};
 use crate::server::tracking::keeps_up;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::cell::{Cell, RefCell};
+use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -69,6 +70,8 @@ pub struct Follower<H: Handles> {
     declined: [Cell<Option<(u64, Duration)>>; 2],
     pub(super) switch: Cell<Switch>,
     last_batch: Cell<u64>,
+    /// A hash of the times of all turns and batches so far. It differs between clones of this process (P15).
+    noise: Cell<u64>,
     leaderless_since: Cell<Option<Duration>>,
     timer_runs: Cell<bool>,
     withheld: Cell<Withheld>,
@@ -111,6 +114,7 @@ impl<H: Handles> Default for Follower<H> {
             declined: Default::default(),
             switch: Default::default(),
             last_batch: Default::default(),
+            noise: Default::default(),
             leaderless_since: Default::default(),
             timer_runs: Default::default(),
             withheld: Default::default(),
@@ -313,7 +317,9 @@ impl<H: Handles> Follower<H> {
         self.release_reports(host, if host.admits().leads() { u64::MAX } else { host.last_barrier() });
         self.settle_doubts(host);
         self.send_due(host, None);
-        let expired = self.pool.borrow_mut().take_expired(host.now());
+        let now = host.now();
+        self.stir_noise(now);
+        let expired = self.pool.borrow_mut().take_expired(now);
         expired
             .into_iter()
             .for_each(|client| host.carry_out(Effect::TellRaft(ToLinks::EndForward { client })));
@@ -442,11 +448,11 @@ impl<H: Handles> Follower<H> {
             client.errands = Some(Errands { connection, scripts });
             ((ForwardedSession::publisher(), commands), false)
         };
-        let name = BatchName { origin: host.receipts().origin(), client: client.id, number };
+        let name = BatchName::new(host.receipts().origin(), client.id, number, self.stir_noise(host.now()));
         client.flight = Flight::new(host.status().leader_gives_receipts.then_some(name));
         let writes =
             client.pipeline.sent_writes().rposition(|may_write| may_write).map_or(0, |last| last + 1);
-        let tag = client.flight.name.map(|name| Tag { name, term, writes }.encode());
+        let tag = client.flight.name.map(|name| Tag { name, term, writes });
         if tag.is_some() {
             host.receipts().set_awaited(true);
         } else if client.pipeline.may_wait() {
@@ -463,6 +469,11 @@ impl<H: Handles> Follower<H> {
             tag,
         };
         host.carry_out(Effect::TellRaft(ToLinks::Forward(batch)));
+    }
+
+    fn stir_noise(&self, now: Duration) -> u32 {
+        self.noise.set(FxBuildHasher.hash_one((self.noise.get(), now)));
+        self.noise.get() as u32
     }
 
     pub(super) fn next_number(&self) -> u64 {

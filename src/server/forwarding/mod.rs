@@ -19,7 +19,8 @@
 //! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
 //! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection.
 //!
-//! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, and P12 and P13 are in `node/timeline/`.
+//! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, and P15 in
+//! `link/forwarding/tag.rs`.
 
 mod attempts;
 mod burst;

@@ -21,9 +21,13 @@ impl Server {
         self.pass(Duration::ZERO);
     }
 
+    fn first_name(&self) -> BatchName {
+        self.batches[0].tag.unwrap().name.on(b"nonce")
+    }
+
     /// A receipt for the first batch.
     fn receipt(&self, begun: usize, offset: usize, output: &'static str) -> Logged {
-        let number = self.batches[0].number;
+        let number = self.first_name().number;
         Logged::Receipt(Receipt {
             client: CLIENT,
             number,
@@ -101,6 +105,24 @@ fn a_receipt_of_an_earlier_batch_answers_nothing() {
 }
 
 #[test]
+fn a_receipt_of_a_cloned_gateway_answers_nothing() {
+    // The clone has a connection of its own, or has inherited this one and sends a microsecond later.
+    for (nonce, delay_us) in [("other", 0), ("nonce", 1)] {
+        let [mut server, clone] = [0, delay_us].map(|delay_us| {
+            let mut server = Server::after(&[]);
+            server.run("LPOP jobs");
+            server.pass(Duration::from_micros(delay_us));
+            server
+        });
+        let number = clone.batches[0].tag.unwrap().on(nonce.as_bytes()).name.number;
+        let output = "+theirs\r\n".into();
+        let foreign = Receipt { client: CLIENT, number, begun: 1, output, ..Receipt::default() };
+        server.fail_over(vec![Logged::Receipt(foreign), server.receipt(1, 0, "+ours\r\n")]);
+        assert_eq!(server.output(), "+ours\r\n", "{nonce}");
+    }
+}
+
+#[test]
 fn a_write_whose_receipt_may_be_missing_is_never_sent_again() {
     let split = |turn, is_over| Logged::Split { turn, is_over };
     let first = Server::after(&["INCR a"]);
@@ -135,12 +157,13 @@ fn a_read_is_sent_again_at_once_but_not_for_ever() {
 fn a_leader_that_stays_must_close_the_connection_first() {
     let mut server = Server::after(&["INCR a"]);
     server.report(in_doubt());
-    assert_eq!(server.last_batch(), ["RAFT.FORWARD CLOSE nonce 0.7.1"]);
+    let closing = [format!("RAFT.FORWARD CLOSE nonce 0.7.{:x}", server.first_name().number)];
+    assert_eq!(server.last_batch(), closing);
     server.report(replies(&["+OK\r\n"]));
-    assert_eq!(server.last_batch(), ["RAFT.FORWARD CLOSE nonce 0.7.1"], "only the log counts");
+    assert_eq!(server.last_batch(), closing, "only the log counts");
     server.learn(vec![Logged::Receipt(Receipt {
         client: CLIENT,
-        number: 1,
+        number: server.first_name().number,
         is_last: true,
         ..Receipt::default()
     })]);
