@@ -23,6 +23,8 @@ pub(super) struct Socket {
     pub output: SendQueue,
     /// Bytes read since the start.
     pub received_bytes: u64,
+    /// The last of these, as they were on the wire.
+    last_bytes: [u8; 16],
     tls: Secrecy,
     readable: bool,
     writable: bool,
@@ -57,6 +59,7 @@ impl Socket {
             input: BytesMut::new(),
             output: SendQueue::default(),
             received_bytes: 0,
+            last_bytes: [0; 16],
             tls: Secrecy::Plain,
             readable: false,
             writable: false,
@@ -162,6 +165,7 @@ impl Socket {
             match self.stream.read(&mut reactor.scratch[..wanted]) {
                 Ok(0) => return Ok(Filled::Closed),
                 Ok(length) => {
+                    self.keep_last(&reactor.scratch[..length]);
                     self.take(&reactor.scratch[..length], target)?;
                     self.received_bytes += length as u64;
                     budget -= length;
@@ -175,6 +179,20 @@ impl Socket {
             }
         }
         Ok(Filled::Drained)
+    }
+
+    fn keep_last(&mut self, bytes: &[u8]) {
+        let count = bytes.len().min(self.last_bytes.len());
+        let kept = self.last_bytes.len() - count;
+        self.last_bytes.copy_within(count.., 0);
+        self.last_bytes[kept..].copy_from_slice(&bytes[bytes.len() - count..]);
+    }
+
+    /// Discards one more read of a connection that is about to be closed, and returns the last bytes that were on the wire.
+    pub fn read_last_bytes(&mut self, reactor: &mut Reactor) -> [u8; 16] {
+        let length = self.stream.read(&mut reactor.scratch).unwrap_or(0);
+        self.keep_last(&reactor.scratch[..length]);
+        self.last_bytes
     }
 
     /// Appends received `bytes` to `target`, decrypted if the connection uses TLS.

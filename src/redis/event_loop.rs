@@ -26,6 +26,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
     let state = main_thread::get();
     if matches!(event, Event::AfterSleep | Event::BeforeSleep) {
         halt::pass(); // another thread may have crashed
+        output::blame::set_running(None);
     }
     match event {
         Event::AfterSleep => begin_turn(ctx, state),
@@ -198,6 +199,9 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
 
 /// Waits until the raft thread has finished its writes and stopped.
 fn stop(state: &MainThread) {
+    if state.serving.is_in_command() {
+        output::blame::name_running(); // `SHUTDOWN NOSAVE` ends an endless script
+    }
     state.admin.shutdown.tell_margin(state.admin);
     state.admin.saver.abandon();
     state.serving.bridge.tell_raft(ToRuntime::Shutdown);

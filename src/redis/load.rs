@@ -360,7 +360,9 @@ fn start_helpers(
 
 /// The main function of the raft thread. A fatal error stops the server, which recovers from disk at its next start.
 fn run(runtime: Runtime) {
-    if let Err(fatal) = runtime.run(|| output::outlet().send_for_a_while(clock::now_us)) {
+    if let Err(fatal) =
+        runtime.run(|| output::outlet().send_for_a_while(clock::now_us), output::blame::name_running)
+    {
         log::error!("stopping the server: {fatal}");
         // Exit without cleanup, as in a crash, because the state can no longer be trusted.
         process::exit_at_once();

@@ -9,6 +9,12 @@
 
 use bytes::Bytes;
 
+/// The last bytes on the connection whose command has crashed or stalled the leader.
+///
+/// A signal handler writes them straight to the socket, so they may stand in the middle of a reply, or between the records of
+/// TLS. They begin no reply, and without a line end they complete none. So every release sees a broken connection.
+pub const BLAME: [u8; 16] = *b"?raft-stopped-by";
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Aside {
     /// With the ids of an `XREAD`.

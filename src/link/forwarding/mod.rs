@@ -11,7 +11,7 @@ mod proof;
 mod session;
 mod tag;
 
-pub use answers::Aside;
+pub use answers::{Aside, BLAME};
 pub use proof::{challenge, proof, proven_secret, ForwardedSession};
 pub use tag::{hexadecimal, BatchName, Tag};
 
@@ -67,13 +67,15 @@ pub struct Forwarded {
     pub outcome: BatchOutcome,
 }
 
-/// Every outcome but `Replies` and `Note` is about all unanswered commands of the batch, and ends the connection.
+/// Every outcome from `Elsewhere` on is about all unanswered commands of the batch, and ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
     /// The server's replies to the next commands, as they came.
     Replies(Vec<Bytes>),
     /// The server's note on the first unanswered command.
     Note(Vec<Bytes>),
+    /// A command of this batch has crashed or stalled the server. The end of the connection is reported next.
+    Blamed,
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
     Elsewhere { stream_ids: Vec<Bytes> },
     /// The node's settings or its release do not allow forwarding in this session.
@@ -453,6 +455,9 @@ impl Forwarder {
         let Some(connection) = self.connections.get_mut(&client) else { return };
         // An idle connection ends without an event. A lost transaction is noticed with the next batch.
         if let Some((number, outcome)) = connection.session.conclude(failure) {
+            if connection.session.is_blamed(reactor) {
+                reactor.events.push(event(client, number, BatchOutcome::Blamed));
+            }
             reactor.events.push(event(client, number, outcome));
         }
         self.close(client, reactor);

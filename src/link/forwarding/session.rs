@@ -12,7 +12,7 @@
 //! `RECEIPTS` it promises that too, and understands tags. A server of an earlier release refuses these words, and is asked for less.
 //! That of the first release is sent one command at a time.
 
-use super::answers::Aside;
+use super::answers::{Aside, BLAME};
 use super::proof::{proof, ForwardedSession};
 use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
@@ -213,6 +213,11 @@ impl Session {
             Failure::Broken(reason) => BatchOutcome::NotSent(reason),
         };
         Some((request.number, outcome))
+    }
+
+    /// Whether the server has ended the connection with [`BLAME`]. The connection is of no use afterwards.
+    pub fn is_blamed(&mut self, reactor: &mut Reactor) -> bool {
+        self.step == Step::Reply && self.socket().read_last_bytes(reactor) == BLAME
     }
 
     fn socket(&mut self) -> &mut Socket {

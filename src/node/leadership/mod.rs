@@ -323,6 +323,11 @@ impl Node {
         self.leadership.handover.begin(&self.raft, target, any, cause, timeout_us, now_us);
     }
 
+    /// Whether this node is handing over while its main thread is stalled.
+    pub fn is_leaving_stalled_server(&self) -> bool {
+        self.leadership.watchdog.stalls().main && self.leadership.is_handing_over()
+    }
+
     /// The main thread has stopped executing, and its stream ends at `offset`.
     pub fn on_sealed(&mut self, number: u64, offset: u64) {
         self.server.sealed(number, offset);

@@ -159,8 +159,8 @@ impl Runtime {
     }
 
     /// Runs until `Shutdown`, or until the node cannot trust its state. `send_replies` sends the replies that the node
-    /// has released.
-    pub fn run(mut self, send_replies: impl Fn() -> Replies) -> Result<(), Fatal> {
+    /// has released. `blame_command` tells a forwarding node that its command has stalled the server.
+    pub fn run(mut self, send_replies: impl Fn() -> Replies, blame_command: fn()) -> Result<(), Fatal> {
         if let Some(Found(on_disk)) = self.found.take() {
             self.start_node(on_disk)?;
         }
@@ -184,6 +184,10 @@ impl Runtime {
             self.turn()?;
             self.pump_first_contact();
             self.retire_if_removed();
+            // Before the flush, so that the blame arrives before a successor is elected.
+            if self.node.as_ref().is_some_and(Node::is_leaving_stalled_server) {
+                blame_command();
+            }
             self.world.flush();
             // After the flush, so that the next commit is under way meanwhile.
             if self.world.bridge.take_has_released() || replies != Replies::Sent {

@@ -116,6 +116,10 @@ pub fn run(command: &mut Filtered) {
     }
     client.into_iter().for_each(io_jobs::settle);
     let (id, admits) = (client.map(Client::id), state.gate.admits());
+    // The commands of a script, and those that arrive while it is slow, are not what keeps the server busy.
+    if client.is_some() && !output::is_yielding() {
+        output::blame::set_running(client.filter(|client| state.forwarding.nodes.has(client.id())));
+    }
     let record = id.map(|id| arrives(state, id, name));
     let claim =
         state.forwarding.claim(&mut forwarding::host(state), || id, name, || command.word(1), known.class);

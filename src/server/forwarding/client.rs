@@ -104,6 +104,32 @@ impl<H: Handles> Client<H> {
         }
     }
 
+    /// The leader has named the connection of the batch as the cause of its crash or stall (P16).
+    pub fn blame(&mut self, library: &RefCell<Library>) {
+        let sent = self.pipeline.sent();
+        self.pipeline.commands().take(sent).for_each(|command| command.notes.blame(library));
+        for script in self.errands.iter().flat_map(|errands| &errands.scripts) {
+            library.borrow_mut().forget(&script.hash);
+        }
+        if self.errands.is_some() {
+            let naming = self.pipeline.commands().filter(|command| !command.notes.named_scripts().is_empty());
+            naming.for_each(|command| command.notes.suspicion().blame());
+        }
+    }
+
+    /// The connection of the batch is lost. The commands behind a blocking one have only been waiting for it.
+    pub fn note_loss(&mut self, now: Duration) {
+        self.losses += 1;
+        let (sent, time) = (self.pipeline.sent(), self.attempts.since_sent(now));
+        for command in self.pipeline.commands().take(sent) {
+            let is_blocking = command.verb == Verb::Block;
+            command.notes.suspicion().note_loss(self.term, is_blocking.then_some(time));
+            if is_blocking {
+                break;
+            }
+        }
+    }
+
     /// Gives the first unanswered command the whole of `leader-wait-ms`.
     pub fn restart_wait(&mut self, host: &impl Host<H>) {
         self.attempts = Attempts::new(host.leader_wait(), host.now());

@@ -75,7 +75,7 @@ impl<H: Handles> Follower<H> {
         client: &mut Client<H>,
         nonce: Bytes,
     ) -> Result<(), Disconnect> {
-        client.losses += 1;
+        client.note_loss(host.now());
         if client.flight.is_hung_up {
             return Err(Disconnect::Shutdown);
         }

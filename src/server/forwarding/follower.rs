@@ -391,6 +391,11 @@ impl<H: Handles> Follower<H> {
                 .filter(|(_, at)| now < *at + DECLINED_FOR);
             let declines =
                 |node| !client.pipeline.continues() && declined.is_some_and(|(other, _)| other == node);
+            if let Some(error) = client.pipeline.suspicion(term) {
+                client.pipeline.drop_replay_before_exec();
+                client.refuse(host, &Refusal::Error(error.into()))?;
+                continue;
+            }
             match (client.pipeline.aborted().cloned(), leader) {
                 (Some(refusal), _) => client.refuse(host, &refusal)?,
                 (_, Some((node, address))) if declines(node) => client.fall_back(host, address)?,
@@ -507,7 +512,7 @@ impl<H: Handles> Follower<H> {
     pub fn answered(&self, host: &mut impl Host<H>, report: Forwarded) {
         let Some(id) = self.addressee(&report) else { return self.closings_answered(host, report) };
         self.update(host, id, |host, client| {
-            if client.errands.is_some() {
+            if client.errands.is_some() && report.outcome != BatchOutcome::Blamed {
                 return self.conclude_errands(host, client, report.outcome);
             }
             let is_behind = client.waiting_reports > 0;
@@ -566,6 +571,14 @@ impl<H: Handles> Follower<H> {
             }
             BatchOutcome::Note(words) => {
                 client.pipeline.note(&words);
+                Ok(())
+            }
+            BatchOutcome::Blamed => {
+                let (node, id) = (client.batch.1, client.id);
+                log::warn!(
+                    "node {node} has crashed or stalled in a command of client {id}, which is not sent again"
+                );
+                client.blame(&self.library);
                 Ok(())
             }
             BatchOutcome::InDoubt { nonce } => self.doubt(host, client, nonce),

@@ -86,6 +86,11 @@ impl Script {
         self.settled_in.get() == Some(term)
     }
 
+    /// Whether no server is known to have compiled the script.
+    pub fn is_untried(&self) -> bool {
+        self.settled_in.get().is_none() && !self.is_here.get()
+    }
+
     pub fn settle(&self, term: u64) {
         self.settled_in.set(Some(term));
     }

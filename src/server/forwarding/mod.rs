@@ -19,8 +19,8 @@
 //! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
 //! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection.
 //!
-//! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, and P15 in
-//! `link/forwarding/tag.rs`.
+//! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, P15 in
+//! `link/forwarding/tag.rs`, and P16 in `suspicion.rs`.
 
 mod attempts;
 mod burst;
@@ -41,6 +41,7 @@ mod pool;
 mod replay;
 mod slot;
 mod subscribers;
+mod suspicion;
 mod switch;
 #[cfg(test)]
 mod tests;

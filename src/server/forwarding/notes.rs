@@ -3,6 +3,7 @@
 use super::host::{Effect, Fact, Handles, Host};
 use super::library::{hash_of, Library, Script, Use};
 use super::subscribers;
+use super::suspicion::Suspicion;
 use crate::server::commands::Class;
 use crate::server::tracking::reads_keys;
 use std::borrow::Cow;
@@ -34,6 +35,7 @@ struct Details {
     /// The scripts that the command names by their hashes.
     named: Vec<Rc<Script>>,
     brought: Option<Rc<Script>>,
+    suspicion: Suspicion,
 }
 
 impl Notes {
@@ -98,6 +100,24 @@ impl Notes {
         self.details().tracked.append(&mut queued.tracked);
         let placed = |message| Message { position: Some(position), ..message };
         self.details().messages.extend(queued.messages.drain(..).map(placed));
+    }
+
+    pub fn suspicion(&mut self) -> &mut Suspicion {
+        &mut self.details().suspicion
+    }
+
+    /// The leader has blamed the command's connection. A script may stop a server already when it is compiled, so this node
+    /// must not load a script that has never run into its own server.
+    pub fn blame(&mut self, library: &RefCell<Library>) {
+        self.suspicion().blame();
+        if let Some(script) = self.details().brought.take().filter(|script| script.is_untried()) {
+            library.borrow_mut().forget(&script.hash);
+        }
+    }
+
+    /// See [`Suspicion::refusal`].
+    pub fn refusal(&self, term: u64) -> Option<&'static str> {
+        self.details.as_ref()?.suspicion.refusal(term)
     }
 
     /// The scripts that the leader must have.

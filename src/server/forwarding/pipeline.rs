@@ -199,6 +199,11 @@ impl<S> Pipeline<S> {
         self.commands.is_empty() && !self.transaction.is_open()
     }
 
+    /// The error for the first command if the unanswered commands must not go to the leader of `term` (P16).
+    pub fn suspicion(&self, term: u64) -> Option<&'static str> {
+        self.commands.iter().find_map(|command| command.notes.refusal(term))
+    }
+
     /// Whether another command of this length fills the window.
     pub fn is_filled_by(&self, bytes: usize) -> bool {
         self.commands.len() + 1 >= MAX_COMMANDS || self.bytes + bytes >= MAX_BYTES
@@ -278,6 +283,19 @@ impl<S> Pipeline<S> {
         }
         self.answered = TransactionStage::None;
         Ok(())
+    }
+
+    /// Drops a transaction that is about to be replayed only for its `EXEC`, which the caller refuses.
+    pub fn drop_replay_before_exec(&mut self) {
+        let is = |verb, command: &Command<S>| command.verb == verb;
+        let is_queuing = self.commands.range(..self.replayed).any(|command| is(Verb::Multi, command));
+        if is_queuing
+            && !self.continues()
+            && self.commands.get(self.replayed).is_some_and(|next| is(Verb::Exec, next))
+        {
+            (0..self.replayed).for_each(|_| drop(self.pop()));
+            self.replay = Replay::default();
+        }
     }
 
     /// Takes the leader's note on the first command.

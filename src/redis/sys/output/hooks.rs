@@ -194,6 +194,7 @@ unsafe extern "C" fn close<const KIND: usize>(connection: Connection) {
     if guests::lets_in(connection) {
         return;
     }
+    super::blame::forget(connection.fd());
     match KIND {
         TLS => with_gate(|gate| gate.closing(connection.fd())),
         _ => super::outlet().closed(connection.fd()),

@@ -5,10 +5,12 @@
 //! | `layout.rs` | the server's clients, connections and threads |
 //! | `clients.rs` | pins and disconnects clients |
 //! | `hooks.rs`, `tls.rs` | let every read and write of a client ask the gate |
+//! | `blame.rs` | names the forwarded command that has crashed or stalled the server |
 //! | `guests.rs` | lets probes in at `maxclients` |
 //! | `yielding.rs` | makes the server yield, for the self-test |
 //! | `sockets.rs` | the system calls that send what the gate releases |
 
+pub mod blame;
 mod clients;
 pub mod guests;
 mod hooks;

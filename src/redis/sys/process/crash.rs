@@ -14,6 +14,7 @@
 
 use crate::halt;
 use crate::redis::sys::internals::symbols;
+use crate::redis::sys::output::blame;
 use crate::redis::sys::process::{open_files, signals};
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
@@ -71,6 +72,10 @@ pub fn install() {
 }
 
 unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
+    // The running command is not the cause of a signal that another process has sent.
+    if info.as_ref().is_some_and(|info| info.si_code <= 0 && info.si_pid() != libc::getpid()) {
+        blame::set_running(None);
+    }
     stop_node();
     let Some(at) = SIGNALS.iter().position(|known| *known == signal) else { return };
     let (handler, flags) =
@@ -90,6 +95,9 @@ unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context
 pub(in crate::redis::sys) fn stop_node() {
     if std::process::id() != PROCESS.load(Ordering::SeqCst) || !halt::begin_crash() {
         return;
+    }
+    if nix::unistd::gettid() == nix::unistd::getpid() {
+        blame::name_running();
     }
     end_links();
     // If a node thread has crashed, its own work never finishes.

@@ -1,0 +1,52 @@
+//! Tells a forwarding node that its command has crashed or stalled this server (P16 in `server/forwarding/suspicion.rs`).
+
+use super::{Client, OUTLET};
+use crate::link::BLAME;
+use crate::server::gate::{Gate, Socket};
+use nix::sys::socket::{send, shutdown, MsgFlags, Shutdown};
+use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+use std::time::Duration;
+
+const NONE: Socket = -1;
+/// How long to wait for the gate's lock. A thread that has crashed may hold it for ever.
+const PATIENCE_MS: u32 = 25;
+
+/// The socket of the forwarded command that the main thread is running.
+static RUNNING: AtomicI32 = AtomicI32::new(NONE);
+
+/// The main thread begins a command of this forwarding node, or other work.
+#[inline]
+pub fn set_running(node: Option<Client>) {
+    RUNNING.store(node.map_or(NONE, |client| client.connection().fd()), Relaxed);
+}
+
+/// To be called before the gate learns that the socket is closed, as its number may then pass to another client.
+pub(super) fn forget(socket: Socket) {
+    let _ = RUNNING.compare_exchange(socket, NONE, Relaxed, Relaxed);
+}
+
+/// Ends the connection of the running command with [`BLAME`], if a node has forwarded that command. Any thread may call
+/// this, also in a signal handler.
+pub fn name_running() {
+    for _ in 0..PATIENCE_MS {
+        if try_send() {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn try_send() -> bool {
+    // While the gate is locked the socket stays open, and no write begins.
+    let attempt = |gate: &Gate| {
+        let socket = RUNNING.load(Relaxed);
+        if socket != NONE && !gate.has_parcel(socket) {
+            // If the socket is full or broken, the node treats this leader as one that has died without a word.
+            let _ = send(socket, &BLAME, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL);
+            let _ = shutdown(socket, Shutdown::Write);
+            forget(socket);
+        }
+        !gate.has_parcel(socket)
+    };
+    RUNNING.load(Relaxed) == NONE || OUTLET.get().and_then(|outlet| outlet.try_gate(attempt)) == Some(true)
+}

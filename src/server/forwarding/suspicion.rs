@@ -1,0 +1,53 @@
+//! Keeps a command that takes a leader down from doing the same to the next leaders.
+//!
+//! * P16 A command is not sent again after a leader has blamed its connection for a crash or a stall. A leader that dies
+//!   without a word, as by the kernel's OOM killer, blames nobody. Then the number of leaders that get the command is bounded.
+//!
+//! Only commands that are proven to have had no effect are refused, so the error is true.
+
+use crate::consensus::Term;
+use crate::model::errors::{LOST_LEADERS, STOPPED_LEADER};
+use std::time::Duration;
+
+/// A command is refused after so many leaders have failed with it. With 1, no failover would be hidden.
+const MAX_LEADERS: u8 = 2;
+/// A worker that waits for a job is at the leader during every failure, so the bound for a blocking command is wider.
+const MAX_LEADERS_WHILE_BLOCKED: u8 = 10;
+/// A blocking command that a leader has survived for this long was only waiting.
+const HARMLESS_WAIT: Duration = Duration::from_secs(10);
+
+/// The evidence against one command.
+#[derive(Clone, Copy, Default)]
+pub struct Suspicion {
+    is_blamed: bool,
+    /// The number of terms in which the command's connection was lost, and the last of these.
+    terms: u8,
+    last_term: Term,
+    is_blocking: bool,
+}
+
+impl Suspicion {
+    pub fn blame(&mut self) {
+        self.is_blamed = true;
+    }
+
+    /// The connection to the leader of `term` is lost. `blocked_for` is the time that a blocking command has been there.
+    pub fn note_loss(&mut self, term: Term, blocked_for: Option<Duration>) {
+        self.is_blocking = blocked_for.is_some();
+        if blocked_for.is_some_and(|time| time >= HARMLESS_WAIT) {
+            self.terms = 0;
+        } else if std::mem::replace(&mut self.last_term, term) != term {
+            self.terms += 1;
+        }
+    }
+
+    /// The error for the command if it must not be sent in `term`. In the term of the last loss the leader is alive, and
+    /// only a connection has broken.
+    pub fn refusal(&self, term: Term) -> Option<&'static str> {
+        let most = if self.is_blocking { MAX_LEADERS_WHILE_BLOCKED } else { MAX_LEADERS };
+        match self.is_blamed {
+            true => Some(STOPPED_LEADER),
+            false => (self.terms >= most && term != self.last_term).then_some(LOST_LEADERS),
+        }
+    }
+}
