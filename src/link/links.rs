@@ -371,6 +371,11 @@ impl Links {
         self.forwarder.hang_up(client);
     }
 
+    /// Reads further replies on a connection that has paused.
+    pub fn forward_resume(&mut self, client: u64) {
+        self.forwarder.resume(client, &mut self.reactor);
+    }
+
     /// Ends the connection of a tagged batch, with an event.
     pub fn forward_abandon(&mut self, client: u64) {
         self.forwarder.abandon(client, &mut self.reactor);

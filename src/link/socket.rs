@@ -14,6 +14,7 @@ use std::time::Duration;
 
 /// A receive buffer that grew beyond this is given back once it is empty.
 const KEEP_INPUT_BYTES: usize = 4 << 20;
+const TLS_RECORD_BYTES: usize = 16 << 10;
 
 pub(super) struct Socket {
     stream: TcpStream,
@@ -142,8 +143,14 @@ impl Socket {
 
     /// Reads what has arrived, within the budget, to the end of `input`.
     pub fn fill(&mut self, reactor: &mut Reactor) -> io::Result<Filled> {
+        self.fill_within(READ_BUDGET_BYTES, reactor)
+    }
+
+    /// As `fill`, with another budget. TLS decrypts only whole records, so there it is at least one record.
+    pub fn fill_within(&mut self, budget: usize, reactor: &mut Reactor) -> io::Result<Filled> {
+        let budget = if matches!(self.tls, Secrecy::Tls(_)) { budget.max(TLS_RECORD_BYTES) } else { budget };
         let mut input = std::mem::take(&mut self.input);
-        let filled = self.fill_into(&mut input, reactor);
+        let filled = self.read(&mut input, budget, reactor);
         if input.is_empty() && self.input_grew {
             self.input_grew = false;
             input = BytesMut::new();
@@ -155,7 +162,15 @@ impl Socket {
 
     /// As `fill`, to the end of `target`.
     pub fn fill_into(&mut self, target: &mut BytesMut, reactor: &mut Reactor) -> io::Result<Filled> {
-        let mut budget = READ_BUDGET_BYTES;
+        self.read(target, READ_BUDGET_BYTES, reactor)
+    }
+
+    fn read(
+        &mut self,
+        target: &mut BytesMut,
+        mut budget: usize,
+        reactor: &mut Reactor,
+    ) -> io::Result<Filled> {
         while self.readable {
             if budget == 0 {
                 reactor.remember(self.token);

@@ -242,6 +242,8 @@ pub enum ToLinks {
     ForwardTo { address: Option<String> },
     /// End the wait of the blocking command on this connection to the leader. The reply is `Forwarded`.
     HangUp { client: u64 },
+    /// Read further replies on this connection, which has paused.
+    Resume { client: u64 },
     /// Close this connection if its batch is tagged, because the log has its outcome. The reply is `Forwarded`.
     Abandon { client: u64 },
     /// Close this connection to the leader.

@@ -10,6 +10,7 @@ mod names;
 mod proof;
 mod session;
 mod tag;
+mod window;
 
 pub use answers::{Aside, BLAME};
 pub use proof::{challenge, proof, proven_secret, ForwardedSession};
@@ -74,6 +75,8 @@ pub enum BatchOutcome {
     Replies(Vec<Bytes>),
     /// The server's note on the first unanswered command.
     Note(Vec<Bytes>),
+    /// No more is read until the main thread resumes the connection. `is_long`: it will then read a reply of any length.
+    Paused { is_long: bool },
     /// A command of this batch has crashed or stalled the server. The end of the connection is reported next.
     Blamed,
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
@@ -286,7 +289,8 @@ impl Forwarder {
 
     fn read_and_write(&mut self, client: u64, reactor: &mut Reactor) {
         let (node, read_before) = (self.connections[&client].session.carrying(), reactor.forwarded_bytes);
-        self.advance(client, reactor, |session, identity, reactor| session.serve(identity, reactor));
+        let share = window::share(self.connections.len());
+        self.advance(client, reactor, |session, identity, reactor| session.serve(identity, share, reactor));
         let node = node.filter(|(_, token)| self.former_leaders.awaits(*token));
         if let Some((node, _)) = node.filter(|_| reactor.forwarded_bytes > read_before) {
             self.former_leaders.note_answer(node, Instant::now());
@@ -466,6 +470,12 @@ impl Forwarder {
     pub fn abandon(&mut self, client: u64, reactor: &mut Reactor) {
         if self.connections.get(&client).is_some_and(|connection| !connection.session.lacks_receipts()) {
             self.give_up(client, Failure::Broken("a later term has begun".into()), reactor);
+        }
+    }
+
+    pub fn resume(&mut self, client: u64, reactor: &mut Reactor) {
+        if let Some(connection) = self.connections.get_mut(&client) {
+            connection.session.resume(reactor);
         }
     }
 

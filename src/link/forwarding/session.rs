@@ -14,6 +14,7 @@
 
 use super::answers::{Aside, BLAME};
 use super::proof::{proof, ForwardedSession};
+use super::window::Window;
 use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
@@ -48,6 +49,7 @@ pub(super) struct Session {
     /// The server was asked for receipts, whatever it has answered.
     has_asked: bool,
     reply: ReplyEnd,
+    window: Window,
 }
 
 /// What the server is asked for, or has promised.
@@ -113,6 +115,7 @@ impl Session {
             service: Service::Pipeline,
             has_asked: false,
             reply: ReplyEnd::default(),
+            window: Window::Open(0),
         }
     }
 
@@ -174,7 +177,13 @@ impl Session {
         Ok(self.socket().flush(reactor)?)
     }
 
-    pub fn serve(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
+    /// `share`: see `window.rs`.
+    pub fn serve(
+        &mut self,
+        identity: &PeerIdentity,
+        share: usize,
+        reactor: &mut Reactor,
+    ) -> Result<(), Failure> {
         if self.step == Step::Connection {
             let socket = self.socket();
             if !socket.is_connected()? {
@@ -184,15 +193,44 @@ impl Session {
             self.has_asked = self.request.as_ref().is_some_and(|request| request.tag.is_some());
             self.ask_for(if self.has_asked { Service::Receipts } else { Service::Pipeline });
         }
+        let (room, answered) = (self.window.room(share), self.answered);
         let socket = self.socket();
-        let before = socket.received_bytes;
-        let filled = socket.fill(reactor);
+        if room == 0 {
+            return Ok(socket.flush(reactor)?);
+        }
+        let (before, buffered) = (socket.received_bytes, socket.input.len());
+        let filled = socket.fill_within(room, reactor);
+        let count = socket.input.len() - buffered;
         reactor.forwarded_bytes += socket.received_bytes - before;
         // Replies that came before a failure still count.
         self.listen(identity, reactor)?;
         match filled? {
             Filled::Closed => Err(Failure::Broken("closed by the server".into())),
-            Filled::Drained | Filled::Budget => Ok(self.socket().flush(reactor)?),
+            Filled::Drained | Filled::Budget => {
+                self.move_window(count, self.answered > answered, share, reactor);
+                Ok(self.socket().flush(reactor)?)
+            }
+        }
+    }
+
+    fn move_window(&mut self, count: usize, has_replies: bool, share: usize, reactor: &mut Reactor) {
+        let (Step::Reply, Some(request), Some(socket)) = (self.step, &self.request, &mut self.socket) else {
+            self.window = Window::Open(0);
+            return;
+        };
+        self.window = self.window.after_read(count, has_replies, socket.input.len(), share);
+        if let Window::Paused { is_long } = self.window {
+            // The start of the next reply would keep the memory of all earlier ones.
+            socket.input = BytesMut::from(&socket.input[..]);
+            reactor.events.push(event(request.client, request.number, BatchOutcome::Paused { is_long }));
+        }
+    }
+
+    /// Reads on after [`BatchOutcome::Paused`].
+    pub fn resume(&mut self, reactor: &mut Reactor) {
+        if let Some(socket) = &self.socket {
+            self.window = self.window.resumed(socket.input.len());
+            reactor.remember(socket.token);
         }
     }
 

@@ -323,6 +323,7 @@ impl Runtime {
             ToLinks::Forward(command) => links.forward(command),
             ToLinks::ForwardTo { address } => links.forward_to(address.as_deref()),
             ToLinks::HangUp { client } => links.forward_hang_up(client),
+            ToLinks::Resume { client } => links.forward_resume(client),
             ToLinks::Abandon { client } => links.forward_abandon(client),
             ToLinks::EndForward { client } => links.forward_end(client),
         }

@@ -1,6 +1,6 @@
 //! One client with forwarded commands: takes its commands, and gives it their replies.
 
-use super::attempts::Attempts;
+use super::attempts::{Attempts, MIN_PAUSE};
 use super::flight::Flight;
 use super::host::{Call, Effect, Fact, Handles, Host};
 use super::library::{Library, Script};
@@ -17,6 +17,9 @@ use std::cell::RefCell;
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
+
+/// Longer replies of a burst do not wait for its last reply, but go into the server's output, where its limits count them.
+const MAX_JOINED_BYTES: usize = 16 << 10;
 
 /// A batch of this node's own, which settles the scripts of a client's next batch.
 pub struct Errands {
@@ -54,6 +57,10 @@ pub struct Client<H: Handles> {
     first_term: Option<u64>,
     /// Its commands have met a failure or a change of leader, so the client may have given up on them.
     pub is_interrupted: bool,
+    /// Its window of commands is full, so the server does not read it until all of them are answered.
+    is_paused: bool,
+    /// When the server was last told to write early, unless a reply has come since.
+    written_early_at: Option<Duration>,
 }
 
 /// The session of a message. The leader checks the rights of a shared user again, as this node may lag.
@@ -62,6 +69,14 @@ fn publisher<H: Handles>(host: &impl Host<H>, user: impl FnOnce() -> Vec<u8>) ->
         ForwardedSession::publisher_for(&user())
     } else {
         ForwardedSession::publisher()
+    })
+}
+
+/// The first placeholder that is in the client's output.
+fn first_placeholder<H: Handles>(pipeline: &Pipeline<Slot<H>>) -> Option<&H::Placeholder> {
+    pipeline.slots().find_map(|slot| match slot {
+        Slot::Reserved(placeholder) if H::takes_reply(placeholder) => Some(placeholder),
+        _ => None,
     })
 }
 
@@ -84,6 +99,8 @@ impl<H: Handles> Client<H> {
             attempts: Attempts::new(host.leader_wait(), host.now()),
             first_term: None,
             is_interrupted: false,
+            is_paused: false,
+            written_early_at: None,
         }
     }
 
@@ -180,7 +197,8 @@ impl<H: Handles> Client<H> {
             verb = Verb::Block;
         }
         let encoded = encode(&words);
-        let stops = is_withheld || self.is_parked() || self.pipeline.is_filled_by(encoded.len());
+        let is_full = self.pipeline.is_filled_by(encoded.len());
+        let stops = is_withheld || self.is_parked() || is_full;
         let blocks = (stops || verb == Verb::Block) && call.is_fresh;
         let slot = match blocks.then(|| host.block()).flatten() {
             Some(blocked) => Slot::Blocked(blocked),
@@ -190,6 +208,11 @@ impl<H: Handles> Client<H> {
                 Slot::Reserved(host.reserve(self.id))
             }
         };
+        // The server must go on reading a client that waits for a key, to notice when it disconnects.
+        if is_full && !self.is_paused && verb != Verb::Block && !self.is_parked() && !is_withheld {
+            self.is_paused = true;
+            host.carry_out(Effect::PauseReading(self.id));
+        }
         if self.pipeline.unanswered() == 0 {
             self.restart_wait(host);
         }
@@ -270,7 +293,8 @@ impl<H: Handles> Client<H> {
     }
 
     /// Frees the slots of a client to which the server writes no more.
-    pub fn abandon(self, host: &mut impl Host<H>) {
+    pub fn abandon(mut self, host: &mut impl Host<H>) {
+        self.resume_reading(host);
         self.pipeline.into_slots().for_each(|slot| slot.fill(host, self.id, &mut Vec::new(), b""));
     }
 
@@ -321,9 +345,48 @@ impl<H: Handles> Client<H> {
         if matches!(slot, Slot::Blocked(_) | Slot::Parked) && !waits_for_key {
             host.carry_out(Effect::NoteLateReply(self.id));
         }
-        slot.fill(host, self.id, &mut self.joined, reply);
+        self.fill(host, slot, reply);
         notes.conclude(host, self.id);
         Ok(())
+    }
+
+    /// Gives the client the reply to the command that has just left the pipeline.
+    fn fill(&mut self, host: &mut impl Host<H>, slot: Slot<H>, mut reply: &[u8]) {
+        let placeholder = match &slot {
+            _ if self.joined.len() + reply.len() < MAX_JOINED_BYTES => None,
+            Slot::Reserved(placeholder) => Some(placeholder),
+            Slot::Joined => first_placeholder(&self.pipeline),
+            _ => None,
+        };
+        if let Some(placeholder) = placeholder {
+            if self.joined.is_empty() || host.insert_before(placeholder, &self.joined) {
+                self.joined.clear();
+                let is_long = matches!(slot, Slot::Joined) && reply.len() >= MAX_JOINED_BYTES;
+                if is_long && host.insert_before(placeholder, reply) {
+                    reply = &[];
+                }
+            }
+        }
+        slot.fill(host, self.id, &mut self.joined, reply);
+        self.written_early_at = None;
+        if self.pipeline.first().is_none_or(|first| first.verb == Verb::Block) {
+            self.resume_reading(host);
+        }
+    }
+
+    fn resume_reading(&mut self, host: &mut impl Host<H>) {
+        if std::mem::take(&mut self.is_paused) {
+            host.carry_out(Effect::ResumeReading(self.id));
+        }
+    }
+
+    /// Lets the server write the replies that it has, although later ones are missing. The effect may cause a turn, so it is not
+    /// repeated in each turn.
+    pub fn write_early(&mut self, host: &mut impl Host<H>, now: Duration) {
+        if self.written_early_at.is_none_or(|at| at + MIN_PAUSE <= now) {
+            self.written_early_at = Some(now);
+            host.carry_out(Effect::WriteUpTo(self.id, first_placeholder(&self.pipeline)));
+        }
     }
 
     /// Refuses the first command, which no leader has executed.
@@ -337,7 +400,7 @@ impl<H: Handles> Client<H> {
         };
         let error = format!("-{error}\r\n");
         let (slot, reply) = self.pipeline.refuse(refusal, error.as_bytes())?;
-        slot.fill(host, self.id, &mut self.joined, reply);
+        self.fill(host, slot, reply);
         Ok(())
     }
 

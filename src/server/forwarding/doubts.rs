@@ -213,6 +213,9 @@ impl<H: Handles> Follower<H> {
         let Some(closing) = doubts.closing.as_mut().filter(|closing| closing.number == report.number) else {
             return;
         };
+        if let BatchOutcome::Paused { .. } = report.outcome {
+            return host.carry_out(Effect::TellRaft(ToLinks::Resume { client: closing.connection }));
+        }
         let is_clean = matches!(report.outcome, BatchOutcome::Replies(_));
         if let BatchOutcome::Replies(replies) = report.outcome {
             closing.unanswered -= replies.len();

@@ -10,6 +10,7 @@ use super::catch_up::CatchUp;
 use super::client::{Client, Errands};
 use super::doubts::Doubts;
 use super::flight::Flight;
+use super::flow::{Flow, Paused};
 use super::host::{Call, Effect, Fact, Handles, Host};
 use super::library::Library;
 use super::pipeline::{Disconnect, Encoder, Refusal};
@@ -37,6 +38,8 @@ use std::time::Duration;
 const EARLY_COMMANDS: usize = 16;
 /// A leader that has declined commands is not asked again for this long.
 const DECLINED_FOR: Duration = Duration::from_secs(1);
+/// How soon backlogs are measured again while a connection waits for one. The server does not tell when it has written.
+const FLOW_PERIOD: Duration = Duration::from_millis(1);
 /// A shutdown ends a blocking command that has been at the leader for longer.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
@@ -63,6 +66,7 @@ pub struct Follower<H: Handles> {
     burst: Burst<H::User>,
     encoder: RefCell<Encoder>,
     catch_up: RefCell<CatchUp>,
+    flow: RefCell<Flow>,
     pub(super) pool: RefCell<Pool>,
     pub(super) doubts: RefCell<Doubts>,
     pub library: RefCell<Library>,
@@ -108,6 +112,7 @@ impl<H: Handles> Default for Follower<H> {
             burst: Default::default(),
             encoder: Default::default(),
             catch_up: Default::default(),
+            flow: Default::default(),
             pool: Default::default(),
             doubts: Default::default(),
             library: Default::default(),
@@ -319,6 +324,7 @@ impl<H: Handles> Follower<H> {
         self.send_due(host, None);
         let now = host.now();
         self.stir_noise(now);
+        self.resume_connections(host, now);
         let expired = self.pool.borrow_mut().take_expired(now);
         expired
             .into_iter()
@@ -330,9 +336,28 @@ impl<H: Handles> Follower<H> {
             || !self.doubts.borrow().is_empty()
             || matches!(self.switch.get(), Switch::Until(_)) && !self.clients.borrow().is_empty()
             || !self.catch_up.borrow().is_empty();
-        if has_waits && !self.timer_runs.replace(true) {
-            host.carry_out(Effect::StartTimer(MIN_PAUSE));
+        let has_paused = self.flow.borrow().has_paused();
+        if (has_waits || has_paused) && !self.timer_runs.replace(true) {
+            host.carry_out(Effect::StartTimer(if has_paused { FLOW_PERIOD } else { MIN_PAUSE }));
         }
+    }
+
+    fn measure_backlog(&self, host: &impl Host<H>, id: u64, now: Duration) {
+        self.flow.borrow_mut().measure(id, host.backlog(id), || host.bytes_in_socket(id), now);
+    }
+
+    /// Lets the paused connections read on whose clients have room for more replies (P17).
+    fn resume_connections(&self, host: &mut impl Host<H>, now: Duration) {
+        if !self.flow.borrow().has_paused() {
+            return;
+        }
+        let behind = self.flow.borrow().to_measure();
+        for id in behind {
+            self.measure_backlog(host, id, now);
+            self.clients.borrow_mut().entry(id).and_modify(|client| client.write_early(host, now));
+        }
+        let resumed = self.flow.borrow_mut().resume(now);
+        resumed.into_iter().for_each(|client| host.carry_out(Effect::TellRaft(ToLinks::Resume { client })));
     }
 
     pub fn timer_fired(&self) {
@@ -410,6 +435,11 @@ impl<H: Handles> Follower<H> {
                 }
                 (_, Some(leader)) if client.attempts.may_send(now) && !awaits_login => {
                     client.check_presence(host)?;
+                    self.measure_backlog(host, client.id, now);
+                    if !self.flow.borrow().has_room(client.id, now) {
+                        client.write_early(host, now);
+                        break;
+                    }
                     if client.pipeline.continues() && (client.batch.1, client.term) != (leader.0, term) {
                         client.rewind(&self.library)?;
                         self.release(host, client);
@@ -512,7 +542,9 @@ impl<H: Handles> Follower<H> {
     pub fn answered(&self, host: &mut impl Host<H>, report: Forwarded) {
         let Some(id) = self.addressee(&report) else { return self.closings_answered(host, report) };
         self.update(host, id, |host, client| {
-            if client.errands.is_some() && report.outcome != BatchOutcome::Blamed {
+            let is_for_any_batch = matches!(report.outcome, BatchOutcome::Blamed | BatchOutcome::Paused { .. });
+            if client.errands.is_some() && !is_for_any_batch {
+                self.flow.borrow_mut().note_report(id);
                 return self.conclude_errands(host, client, report.outcome);
             }
             let is_behind = client.waiting_reports > 0;
@@ -547,7 +579,11 @@ impl<H: Handles> Follower<H> {
         client: &mut Client<H>,
         outcome: BatchOutcome,
     ) -> Result<(), Disconnect> {
-        client.is_spent |= !matches!(outcome, BatchOutcome::Replies(_) | BatchOutcome::Note(_));
+        let has_long_reply = self.flow.borrow_mut().note_report(client.id);
+        client.is_spent |= !matches!(
+            outcome,
+            BatchOutcome::Replies(_) | BatchOutcome::Note(_) | BatchOutcome::Paused { .. }
+        );
         client.is_interrupted |= matches!(
             outcome,
             BatchOutcome::InDoubt { .. } | BatchOutcome::Elsewhere { .. } | BatchOutcome::NotSent(_)
@@ -567,7 +603,18 @@ impl<H: Handles> Follower<H> {
                 if client.pipeline.commands().take(replies.len()).any(|command| command.verb == Verb::Block) {
                     self.unblocked_at.set(Some(host.now()));
                 }
-                replies.iter().try_for_each(|reply| client.pass_on(host, &self.library, reply))
+                replies.iter().try_for_each(|reply| client.pass_on(host, &self.library, reply))?;
+                if has_long_reply {
+                    self.measure_backlog(host, client.id, host.now());
+                }
+                Ok(())
+            }
+            BatchOutcome::Paused { is_long } => {
+                let (connection, now) = (client.carrier().expect("it has a batch"), host.now());
+                self.flow.borrow_mut().pause(Paused { client: client.id, connection, is_long });
+                self.measure_backlog(host, client.id, now);
+                client.write_early(host, now);
+                Ok(())
             }
             BatchOutcome::Note(words) => {
                 client.pipeline.note(&words);
@@ -773,6 +820,7 @@ impl<H: Handles> Follower<H> {
 
     /// Drops the commands of a client to which the server writes no more.
     pub(super) fn forget(&self, host: &mut impl Host<H>, id: u64) {
+        self.flow.borrow_mut().forget(id);
         let Some(mut client) = self.clients.borrow_mut().remove(&id) else { return };
         self.release(host, &mut client);
         client.errands.iter().for_each(|errands| self.give_back(host, errands.connection, false));

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// The things of a server that forwarding keeps between two calls.
 pub trait Handles {
-    /// A place in a client's output. The client is neither read nor written to until it is filled.
+    /// A place in a client's output. Until it is filled the client is not read, and is written to only after
+    /// [`Effect::WriteUpTo`].
     type Placeholder;
     type Blocked: Copy + PartialEq;
     type User;
@@ -70,6 +71,13 @@ pub enum Fact {
 pub enum Effect<'a, H: Handles> {
     TellRaft(ToLinks),
     Fill(H::Placeholder, &'a [u8]),
+    /// The server writes the client's output up to this placeholder, which is its first, or all of it if there is none. That
+    /// ends when a placeholder is made or filled.
+    WriteUpTo(u64, Option<&'a H::Placeholder>),
+    /// The server stops reading a blocked client. It would otherwise take in the whole pipeline.
+    PauseReading(u64),
+    /// The server reads the client again, after the commands that it has already taken in.
+    ResumeReading(u64),
     /// Puts a reply at the end of the client's output.
     Append(u64, &'a [u8]),
     /// Unblocks a client without a reply.
@@ -151,6 +159,12 @@ pub trait Host<H: Handles> {
     fn describe(&self, client: u64) -> Option<Description>;
     /// Reserves the end of the output of a connected client.
     fn reserve(&mut self, client: u64) -> H::Placeholder;
+    /// Puts replies into the output just before the placeholder. Returns `false` if the client takes no further replies.
+    fn insert_before(&mut self, placeholder: &H::Placeholder, replies: &[u8]) -> bool;
+    /// The memory of the client's output that the server has not written, as `client-output-buffer-limit` counts it.
+    fn backlog(&self, client: u64) -> usize;
+    /// The bytes that the server has written, and that are still in the client's socket.
+    fn bytes_in_socket(&self, client: u64) -> usize;
     /// The hash slot of the first key.
     fn slot_of(&self, words: &[&[u8]]) -> u16;
     /// The keys that a command names.

@@ -20,7 +20,7 @@
 //! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection.
 //!
 //! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, P15 in
-//! `link/forwarding/tag.rs`, and P16 in `suspicion.rs`.
+//! `link/forwarding/tag.rs`, P16 in `suspicion.rs`, and P17 and P18 in `flow.rs`.
 
 mod attempts;
 mod burst;
@@ -29,6 +29,7 @@ mod client;
 mod copies;
 mod doubts;
 mod flight;
+mod flow;
 mod follower;
 mod host;
 mod issuer;

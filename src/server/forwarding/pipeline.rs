@@ -194,6 +194,10 @@ impl<S> Pipeline<S> {
         self.commands.iter_mut()
     }
 
+    pub fn slots(&self) -> impl Iterator<Item = &S> {
+        self.commands.iter().map(|command| &command.slot)
+    }
+
     /// Whether the client's next command need not go the way of the earlier ones.
     pub fn is_idle(&self) -> bool {
         self.commands.is_empty() && !self.transaction.is_open()

@@ -1,8 +1,8 @@
 //! The place in a client's output where the reply to a forwarded command goes.
 //!
-//! Each command leaves a *placeholder* there, and the server continues with the pipeline. It does not write to the
-//! client until the leader's replies have filled them all. A burst (`burst.rs`) shares one placeholder and one lookup
-//! of the user.
+//! Each command leaves a *placeholder* there, and the server continues with the pipeline. It writes to the client
+//! when the leader's replies have filled them all, or earlier if the replies are long (`flow.rs`). A burst (`burst.rs`)
+//! shares one placeholder and one lookup of the user.
 //!
 //! Only a command that may wait for a key blocks its client, so that the server notices a disconnection. Before
 //! `REPLICAOF` such a client is *parked*: unblocked without a reply.
@@ -15,8 +15,7 @@ const JOINED_BYTES: usize = 1000;
 /// Invariant: the slots of one client are `Reserved` and `Joined` ones, then `Parked` ones, then at most one `Blocked`.
 /// After a `Joined` one comes another, or a `Reserved` one.
 pub enum Slot<H: Handles> {
-    /// The server continues with the commands that it has read, and puts its own replies after the placeholder. It does
-    /// not write to the client meanwhile.
+    /// The server continues with the commands that it has read, and puts its own replies after the placeholder.
     Reserved(H::Placeholder),
     /// The reply shares the placeholder of the next command.
     Joined,

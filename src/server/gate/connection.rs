@@ -86,7 +86,9 @@ pub struct Connection {
     pub is_flushed: bool,
     /// The same, until so many pins are removed.
     pub pins: u32,
-    /// The same, while there is one.
+    /// The pins hold back only reads. The server may write up to the placeholder at this address.
+    pub writes_up_to: Option<usize>,
+    /// The server may neither read nor write while there is a doubt.
     pub doubt: Doubt,
     /// The same for good (B4).
     pub is_cut: bool,
@@ -146,7 +148,14 @@ impl Connection {
 
     /// Whether the server may neither read from the socket nor write to it.
     pub fn is_shut(&self) -> bool {
-        self.is_stalled && !self.is_flushed || self.pins > 0 || self.doubt != Doubt::None || self.is_cut
+        self.is_stalled && !self.is_flushed
+            || self.pins > 0 && self.writes_up_to.is_none()
+            || self.doubt != Doubt::None
+            || self.is_cut
+    }
+
+    pub fn refuses_reads(&self) -> bool {
+        self.pins > 0 || self.is_shut()
     }
 
     pub fn is_detained(&self) -> bool {

@@ -464,12 +464,32 @@ impl Gate {
 
     /// Shuts the connection until [`Gate::unpin`] has been called as often.
     pub fn pin(&mut self, client: Client) {
-        connection_of(&mut self.connections, client).pins += 1;
+        let connection = connection_of(&mut self.connections, client);
+        (connection.pins, connection.writes_up_to) = (connection.pins + 1, None);
+    }
+
+    /// Lets the server write to a pinned client until the next change of its pins. Whoever offers its bytes must leave out
+    /// those from the placeholder at `address` on, and call [`Gate::stop_writes`] when no others are left.
+    pub fn allow_writes(&mut self, client: Client, address: usize) {
+        let connection = connection_of(&mut self.connections, client);
+        if connection.pins > 0 && connection.writes_up_to.replace(address).is_none() {
+            connection.was_refused = true;
+            self.note_change(client.socket);
+        }
+    }
+
+    /// The address that was given to [`Gate::allow_writes`], while that holds.
+    pub fn writes_up_to(&self, socket: Socket) -> Option<usize> {
+        self.connections.get(&socket)?.writes_up_to
+    }
+
+    pub fn stop_writes(&mut self, socket: Socket) {
+        self.connections.entry(socket).and_modify(|connection| connection.writes_up_to = None);
     }
 
     pub fn unpin(&mut self, client: Client) {
         let connection = connection_of(&mut self.connections, client);
-        connection.pins -= 1;
+        (connection.pins, connection.writes_up_to) = (connection.pins - 1, None);
         if !connection.is_shut() {
             self.note_change(client.socket);
         }
@@ -591,7 +611,21 @@ impl Gate {
     /// Whether the server may neither read from the socket nor write to it. The connection is then listed in
     /// [`Gate::take_changed`] when that is over. If it `is_polled`, it is listed now as well, or the server would spin.
     pub fn refuses(&mut self, socket: Socket, is_polled: bool) -> bool {
-        let Some(connection) = self.connections.get_mut(&socket).filter(|connection| connection.is_shut())
+        self.refuse_if(socket, is_polled, Connection::is_shut)
+    }
+
+    /// As [`Gate::refuses`], for a read. That is refused even after [`Gate::allow_writes`].
+    pub fn refuses_read(&mut self, socket: Socket) -> bool {
+        self.refuse_if(socket, true, Connection::refuses_reads)
+    }
+
+    fn refuse_if(
+        &mut self,
+        socket: Socket,
+        is_polled: bool,
+        is_refused: impl Fn(&Connection) -> bool,
+    ) -> bool {
+        let Some(connection) = self.connections.get_mut(&socket).filter(|connection| is_refused(connection))
         else {
             return false;
         };
@@ -610,13 +644,13 @@ impl Gate {
         }
     }
 
-    /// Returns clients that were refused, each with whether it is still shut. The caller removes the handlers of such a
+    /// Returns clients that were refused, each with whether it is still not read. The caller removes the handlers of such a
     /// one. For any other it restores them, and makes the server write.
     pub fn take_changed(&mut self) -> Vec<(u64, bool)> {
         let change = |socket| {
             let connection = self.connections.get_mut(&socket).filter(|connection| connection.is_listed)?;
-            (connection.is_listed, connection.was_refused) = (false, connection.is_shut());
-            Some((connection.client, connection.is_shut()))
+            (connection.is_listed, connection.was_refused) = (false, connection.refuses_reads());
+            Some((connection.client, connection.refuses_reads()))
         };
         std::mem::take(&mut self.changed).into_iter().filter_map(change).collect()
     }

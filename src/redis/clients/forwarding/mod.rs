@@ -23,6 +23,7 @@ use crate::redis::sys::process::signals;
 use crate::server::commands::Known;
 use crate::server::dispatch::{wrapped, Admits};
 use crate::server::forwarding::{Call, Copies, Description, Effect, Fact, Handles, Host, Route};
+use crate::server::gate::Gate;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -156,6 +157,10 @@ impl Host<Real> for Server<'_> {
         match effect {
             Effect::TellRaft(message) => state.bridge.tell_raft(message),
             Effect::Fill(placeholder, reply) => placeholder.fill(reply),
+            Effect::WriteUpTo(id, first) => placeholder::write_up_to(id, first),
+            Effect::PauseReading(id) => drop(output::with_client(id, Gate::pin)),
+            // The server unblocks the client in the next turn, and the gate lets it be read at the end of that turn.
+            Effect::ResumeReading(id) => timers::next_turn(move || _ = output::with_client(id, Gate::unpin)),
             Effect::Append(id, reply) => placeholder::append_reply(id, reply),
             Effect::Unblock(blocked) => blocked.release(),
             Effect::NoteLateReply(id) => state.tracking.note_late_reply(id),
@@ -220,6 +225,18 @@ impl Host<Real> for Server<'_> {
 
     fn reserve(&mut self, client: u64) -> Placeholder {
         Placeholder::append(client)
+    }
+
+    fn insert_before(&mut self, placeholder: &Placeholder, replies: &[u8]) -> bool {
+        placeholder.insert_before(replies)
+    }
+
+    fn backlog(&self, client: u64) -> usize {
+        output::backlog(client)
+    }
+
+    fn bytes_in_socket(&self, client: u64) -> usize {
+        output::bytes_in_socket(client)
     }
 
     fn slot_of(&self, words: &[&[u8]]) -> u16 {

@@ -19,7 +19,7 @@
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
 //! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest`, `removeExpire` | `RedisModuleKey` |
 //! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `getDecodedObject`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of an object, the header of `sds`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
-//! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
+//! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/guests.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
 //!
@@ -27,7 +27,7 @@
 //!
 //! | pointer | is valid because |
 //! |---|---|
-//! | the node of a `Placeholder` | its client is looked up first, and the server frees no node of a pinned client: `placeholder.rs` |
+//! | the stand-in of a `Placeholder`, and its node | its client is looked up first, and the server frees only nodes that it has written: `placeholder.rs` |
 //! | the last sender of a command | it is forgotten when a client disconnects: `sender.rs` |
 //! | the handle of a blocked client | the server frees it only after the module has unblocked it: `../api/blocked.rs` |
 //! | the promise of another module's command | the module never aborts it, and the server calls back once |

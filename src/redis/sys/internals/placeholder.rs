@@ -4,20 +4,21 @@
 //! `addReplyDeferredLen` when they do not know the length of an array yet, and `setDeferredReply` puts any bytes there. The place is
 //! an empty node in the list of replies. The server cannot walk that list to write, so the node gets a stand-in meanwhile.
 //!
-//! Invariant: each placeholder pins its client at the gate. So no stand-in is ever sent. And the client is not read: one that went
-//! on sending would never be without a placeholder, and never get a reply.
+//! Invariant: each placeholder pins its client at the gate. So the client is not read: one that went on sending would never be
+//! without a placeholder. And no stand-in is ever sent: after [`write_up_to`] the writes end before the first one.
 //!
-//! Invariant: the node lives as long as its client. The server frees nodes only after a write of some bytes. [`Client::alone`]
-//! settles an earlier write before the node is made, and a later one fails at the pin.
+//! Invariant: the node lives as long as its client. The server frees only nodes that it has written. [`Client::alone`] settles
+//! an earlier write before the list is changed.
 
 use super::function;
 use crate::redis::sys::api::api;
-use crate::redis::sys::output::{Client, Pinned};
+use crate::redis::sys::output::{with_client, Client, Pinned};
 use std::ffi::c_void;
+use std::ptr::null_mut;
 use std::sync::OnceLock;
 
-type Reserve = unsafe extern "C" fn(*const c_void) -> *mut c_void;
-type Fill = unsafe extern "C" fn(*const c_void, *mut c_void, *const u8, usize);
+type Reserve = unsafe extern "C" fn(*const c_void) -> *mut Node;
+type Fill = unsafe extern "C" fn(*const c_void, *mut Node, *const u8, usize);
 type Append = unsafe extern "C" fn(*const c_void, *const u8, usize);
 
 struct Functions {
@@ -57,19 +58,57 @@ pub fn append_reply(client: u64, reply: &[u8]) {
     }
 }
 
-/// A `clientReplyBlock` whose size is 1 and which is full. The server frees it if it frees the client.
-type StandIn = [usize; 8];
+/// A `listNode` in the list of a client's replies.
+#[repr(C)]
+struct Node {
+    previous: *mut Node,
+    next: *mut Node,
+    /// A `clientReplyBlock`. It has the length of a [`StandIn`] only if it begins with [`FULL`].
+    block: *mut StandIn,
+}
 
-/// The value of a `listNode`, which follows the pointers to its neighbours.
-fn block_of(node: *mut c_void) -> *mut *mut StandIn {
-    node.cast::<*mut StandIn>().wrapping_add(2)
+/// A `clientReplyBlock` that the server neither adds to nor merges. The server frees it if it frees the client.
+#[repr(C)]
+struct StandIn {
+    size_and_used: [usize; 2],
+    /// The further fields of any server, and the one byte.
+    zeros: [usize; 5],
+    node: *mut Node,
+}
+
+/// No block of the server is so small, because its size is what the allocator has rounded the request up to.
+const FULL: [usize; 2] = [1, 1];
+
+/// Whether the byte at `address` belongs to the stand-in at `stand_in`.
+pub(in crate::redis::sys) fn has_byte(stand_in: usize, address: usize) -> bool {
+    (stand_in..stand_in + size_of::<StandIn>()).contains(&address)
+}
+
+/// Lets the server write the output of a pinned client up to `first`, its first placeholder, or all if it has none.
+pub fn write_up_to(id: u64, first: Option<&Placeholder>) {
+    let address = first.map_or(0, |placeholder| placeholder.stand_in as usize);
+    if let Some(client) = Client::find(id) {
+        client.alone(|| with_client(id, |gate, client| gate.allow_writes(client, address)));
+    }
+}
+
+/// Moves a block to an empty node, and leaves its former node empty.
+///
+/// # Safety
+/// Both nodes are in the list of a client that no thread uses, and `from` has a block.
+unsafe fn move_block(from: *mut Node, to: *mut Node) {
+    let block = std::mem::replace(&mut (*from).block, null_mut());
+    (*to).block = block;
+    if block.cast::<[usize; 2]>().read() == FULL {
+        (*block).node = to;
+    }
 }
 
 #[must_use]
 pub struct Placeholder {
     client: Pinned,
     /// Null if the client takes no reply, as after `CLIENT REPLY OFF`.
-    node: *mut c_void,
+    stand_in: *mut StandIn,
 }
 
 impl Placeholder {
@@ -79,28 +118,52 @@ impl Placeholder {
         // SAFETY: the server's main thread, and a live client whose list of replies no thread reads.
         client.alone(|| unsafe {
             let pinned = Pinned::new(id);
-            let node = (functions().reserve)(client.pointer());
+            let (node, mut stand_in) = ((functions().reserve)(client.pointer()), null_mut::<StandIn>());
             if !node.is_null() {
-                let stand_in = api!(RedisModule_Alloc)(size_of::<StandIn>()).cast::<StandIn>();
-                stand_in.write([1, 1, 0, 0, 0, 0, 0, 0]);
-                block_of(node).write(stand_in);
+                stand_in = api!(RedisModule_Alloc)(size_of::<StandIn>()).cast();
+                stand_in.write(StandIn { size_and_used: FULL, zeros: [0; 5], node });
+                (*node).block = stand_in;
             }
-            Placeholder { client: pinned, node }
+            Placeholder { client: pinned, stand_in }
         })
     }
 
     pub fn takes_reply(&self) -> bool {
-        !self.node.is_null()
+        !self.stand_in.is_null()
+    }
+
+    /// Puts replies just before this placeholder. Returns `false` if the client takes no further replies.
+    ///
+    /// The server adds nodes only at the end of the list. So the blocks from the placeholder on each move one node back.
+    pub fn insert_before(&self, replies: &[u8]) -> bool {
+        let Some(client) = Client::find(self.client.id()).filter(|_| self.takes_reply()) else {
+            return false;
+        };
+        // SAFETY: the stand-in is in the list of this client, and nothing from there on was written. Between commands each
+        // node has a block.
+        client.alone(|| unsafe {
+            let (own, mut empty) = ((*self.stand_in).node, (functions().reserve)(client.pointer()));
+            if empty.is_null() {
+                return false;
+            }
+            while empty != own {
+                move_block((*empty).previous, empty);
+                empty = (*empty).previous;
+            }
+            (functions().fill)(client.pointer(), empty, replies.as_ptr(), replies.len());
+            true
+        })
     }
 
     pub fn fill(self, reply: &[u8]) {
         let Some(client) = Client::find(self.client.id()) else { return };
-        // SAFETY: the node is null or still in the list of this client, to which nothing was written since.
+        // SAFETY: the stand-in is null or still in the list of this client.
         client.alone(|| unsafe {
-            if !self.node.is_null() {
-                api!(RedisModule_Free)(block_of(self.node).replace(std::ptr::null_mut()).cast());
+            if self.takes_reply() {
+                let node = (*self.stand_in).node;
+                api!(RedisModule_Free)(std::mem::replace(&mut (*node).block, null_mut()).cast());
+                (functions().fill)(client.pointer(), node, reply.as_ptr(), reply.len());
             }
-            (functions().fill)(client.pointer(), self.node, reply.as_ptr(), reply.len());
             self.client.release();
         });
     }

@@ -43,6 +43,16 @@ pub fn has_replies(id: u64) -> bool {
     Client::find(id).is_some_and(Client::has_replies)
 }
 
+/// The memory of the client's unwritten output, as `client-output-buffer-limit` counts it.
+pub fn backlog(id: u64) -> usize {
+    Client::find(id).map_or(0, Client::backlog)
+}
+
+/// The written bytes that are still in the client's socket.
+pub fn bytes_in_socket(id: u64) -> usize {
+    Client::find(id).and_then(|client| super::sockets::queued(client.connection().fd())).unwrap_or(0)
+}
+
 /// Makes the server write some of the client's output now, for a receipt.
 pub fn flush(id: u64) {
     let Some(client) = Client::find(id) else { return };
@@ -81,6 +91,14 @@ pub fn follow_gate() {
     let (changed, broken) = with_gate(|gate| (gate.take_changed(), gate.take_broken()));
     broken.into_iter().filter_map(Client::find).for_each(Client::free_later);
     for (id, is_shut) in changed {
-        Client::find(id).into_iter().for_each(if is_shut { Client::park } else { Client::resume });
+        let Some(client) = Client::find(id) else { continue };
+        if !is_shut {
+            client.resume();
+            continue;
+        }
+        client.park();
+        if with_gate(|gate| gate.writes_up_to(client.connection().fd()).is_some()) {
+            client.alone(|| client.schedule_write());
+        }
     }
 }

@@ -7,12 +7,12 @@
 //!
 //! At its bounds the gate *shuts* a connection: reads and writes fail with `EAGAIN`, and the socket leaves the event
 //! loop if the server would otherwise spin on it. A forwarding node shuts a client in the same way while its output has
-//! placeholders.
+//! placeholders, but lets long replies before the first placeholder leave.
 
 use super::layout::{layout, Client, Connection, SetHandler, Table};
 use super::{guests, tls, with_gate, Offer};
 use crate::redis::sys::api;
-use crate::redis::sys::internals::unparsed_input;
+use crate::redis::sys::internals::{placeholder, unparsed_input};
 use nix::errno::Errno;
 use std::ffi::{c_int, c_void};
 use std::mem::transmute;
@@ -141,12 +141,27 @@ unsafe extern "C" fn write<const KIND: usize>(
     intercept::<KIND>(connection, [piece].into_iter(), || (own::<KIND>().write)(connection, bytes, length))
 }
 
+/// Leaves out a pinned client's first placeholder and all that follows. If nothing comes before the placeholder, the
+/// connection is shut again, so the gate refuses the whole vector.
+fn before_placeholder(connection: Connection, vector: &[libc::iovec]) -> &[libc::iovec] {
+    with_gate(|gate| {
+        let find =
+            |address| vector.iter().position(|piece| placeholder::has_byte(address, piece.iov_base as usize));
+        match gate.writes_up_to(connection.fd()).and_then(find) {
+            Some(count) if vector[..count].iter().any(|piece| piece.iov_len > 0) => return &vector[..count],
+            Some(_) => gate.stop_writes(connection.fd()),
+            None => {}
+        }
+        vector
+    })
+}
+
 unsafe extern "C" fn writev<const KIND: usize>(
     connection: Connection,
     vector: *const libc::iovec,
     count: c_int,
 ) -> c_int {
-    let vector = from_raw_parts(vector, count as usize);
+    let vector = before_placeholder(connection, from_raw_parts(vector, count as usize));
     let pieces = vector.iter().map(|piece| from_raw_parts(piece.iov_base.cast(), piece.iov_len));
     intercept::<KIND>(connection, pieces, || {
         let vector = if KIND == TLS { tls::first_record(vector) } else { vector.into() };
@@ -159,7 +174,7 @@ unsafe extern "C" fn read<const KIND: usize>(
     buffer: *const c_void,
     length: usize,
 ) -> c_int {
-    if with_gate(|gate| gate.refuses(connection.fd(), true)) {
+    if with_gate(|gate| gate.refuses_read(connection.fd())) {
         return would_block();
     }
     let count = (own::<KIND>().read)(connection, buffer, length);

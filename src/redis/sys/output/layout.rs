@@ -74,6 +74,7 @@ pub struct Layout {
     read_query: usize,
     send_reply: usize,
     has_replies: Ask,
+    backlog: unsafe extern "C" fn(*mut c_void) -> usize,
     /// Valkey ignores the second argument by the C calling convention.
     write: unsafe extern "C" fn(*mut c_void, has_handler: c_int) -> c_int,
     queue_write: Act,
@@ -154,6 +155,7 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
             read_query: symbol(c"readQueryFromClient")? as usize,
             send_reply: symbol(c"sendReplyToClient")? as usize,
             has_replies: function(c"clientHasPendingReplies")?,
+            backlog: function(c"getClientOutputBufferMemoryUsage")?,
             write: function(c"writeToClient")?,
             queue_write: function(c"putClientInPendingWriteQueue")?,
             free_later: function(c"freeClientAsync")?,
@@ -355,6 +357,12 @@ impl<'a> Client<'a> {
     pub fn has_replies(self) -> bool {
         // SAFETY: the client is alive.
         unsafe { (layout().has_replies)(self.pointer) != 0 }
+    }
+
+    /// The memory of the unwritten output. While an I/O thread writes, the value may be slightly out of date.
+    pub(super) fn backlog(self) -> usize {
+        // SAFETY: the client is alive, and the function only reads its counters.
+        unsafe { (layout().backlog)(self.pointer) }
     }
 
     /// Makes the server free the client at the end of the turn, and execute none of its further commands.

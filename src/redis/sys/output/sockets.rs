@@ -52,13 +52,16 @@ pub(super) fn has_hung_up(socket: Socket) -> bool {
 
 /// Estimates how many bytes the open `socket` would take now. The kernel needs up to half of a buffer for itself.
 pub(super) fn room(socket: Socket) -> usize {
+    // SAFETY: the socket is open.
+    let size = getsockopt(&unsafe { BorrowedFd::borrow_raw(socket) }, sockopt::SndBuf);
+    size.ok().zip(queued(socket)).map_or(0, |(size, queued)| (size / 2).saturating_sub(queued))
+}
+
+/// The bytes in the send queue of the open `socket`.
+pub(super) fn queued(socket: Socket) -> Option<usize> {
     let mut queued: libc::c_int = 0;
-    // SAFETY: the socket is open, and the request writes one `int`.
-    let (size, is_told) = unsafe {
-        let size = getsockopt(&BorrowedFd::borrow_raw(socket), sockopt::SndBuf);
-        (size, libc::ioctl(socket, libc::TIOCOUTQ, &mut queued) == 0)
-    };
-    size.ok().filter(|_| is_told).map_or(0, |size| (size / 2).saturating_sub(queued as usize))
+    // SAFETY: the request writes one `int`.
+    (unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &mut queued) } == 0).then_some(queued as usize)
 }
 
 impl Sockets for System {

@@ -109,7 +109,7 @@ impl Host<Server> for Server {
                 let copy = self.copies.of(SOCKET).expect("only copied output is written early");
                 self.copies.add(SOCKET, copy, [&bytes[..]].into_iter(), bytes.len());
             }
-            Effect::Fill(index, reply) => self.output[index] = reply.to_vec(),
+            Effect::Fill(index, reply) => self.output[index].extend_from_slice(reply),
             Effect::Append(_, reply) => self.output.push(reply.to_vec()),
             Effect::Track(_, key) => self.output.push([b"track ", key, b";"].concat()),
             Effect::Invalidate(_, key) => self.output.push([b"drop ", key, b";"].concat()),
@@ -138,6 +138,19 @@ impl Host<Server> for Server {
     fn reserve(&mut self, _: u64) -> usize {
         self.output.push(Vec::new());
         self.output.len() - 1
+    }
+
+    fn insert_before(&mut self, index: &usize, replies: &[u8]) -> bool {
+        self.output[*index].extend_from_slice(replies);
+        true
+    }
+
+    fn backlog(&self, _: u64) -> usize {
+        self.output.iter().map(Vec::len).sum()
+    }
+
+    fn bytes_in_socket(&self, _: u64) -> usize {
+        0
     }
 
     fn slot_of(&self, _: &[&[u8]]) -> u16 {
