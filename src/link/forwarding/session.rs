@@ -29,6 +29,11 @@ use std::time::Duration;
 /// How long the server may leave bytes unacknowledged or unread. A busy server takes its time, and a new leader ends the wait sooner.
 const SILENCE: Duration = Duration::from_secs(60);
 
+/// A buffer that has grown beyond the first size gets the second at once. Allocators map so large a block by itself: only its
+/// used pages take memory, and they go back to the system with the reply. The blocks of a buffer that doubles would stay.
+const LONG_INPUT_BYTES: usize = 2 << 20;
+const MAPPED_BYTES: usize = 32 << 20;
+
 pub(super) struct Session {
     socket: Option<Socket>,
     pub step: Step,
@@ -219,6 +224,9 @@ impl Session {
             return;
         };
         self.window = self.window.after_read(count, has_replies, socket.input.len(), share);
+        if socket.input.len() > LONG_INPUT_BYTES && socket.input.capacity() < MAPPED_BYTES {
+            socket.input.reserve(MAPPED_BYTES);
+        }
         if let Window::Paused { is_long } = self.window {
             // The start of the next reply would keep the memory of all earlier ones.
             socket.input = BytesMut::from(&socket.input[..]);

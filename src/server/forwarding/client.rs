@@ -134,16 +134,13 @@ impl<H: Handles> Client<H> {
         }
     }
 
-    /// The connection of the batch is lost. The commands behind a blocking one have only been waiting for it.
+    /// The connection of the batch is lost.
     pub fn note_loss(&mut self, now: Duration) {
         self.losses += 1;
         let (sent, time) = (self.pipeline.sent(), self.attempts.since_sent(now));
         for command in self.pipeline.commands().take(sent) {
             let is_blocking = command.verb == Verb::Block;
             command.notes.suspicion().note_loss(self.term, is_blocking.then_some(time));
-            if is_blocking {
-                break;
-            }
         }
     }
 
@@ -404,12 +401,12 @@ impl<H: Handles> Client<H> {
         Ok(())
     }
 
-    /// The leader at `address` does not take commands in the session of the first one.
-    pub fn fall_back(&mut self, host: &mut impl Host<H>, address: &str) -> Result<(), Disconnect> {
+    /// The leader does not take commands in the session of the first one.
+    pub fn fall_back(&mut self, host: &mut impl Host<H>, refusal: &Refusal) -> Result<(), Disconnect> {
         let continues = self.pipeline.continues();
         let first = self.pipeline.commands().next().expect("a command was declined");
         if first.verb != Verb::Publish || continues {
-            return self.refuse(host, &Refusal::Moved(address.to_string()));
+            return self.refuse(host, refusal);
         }
         if !first.forwarded_session.is_publisher() {
             first.forwarded_session = publisher(host, || first.forwarded_session.user.clone());
@@ -419,7 +416,7 @@ impl<H: Handles> Client<H> {
         let words = first.words();
         match (!words.is_empty()).then(|| host.publish_here(&words)).flatten() {
             Some(receivers) => self.answer(host, format!(":{receivers}\r\n").as_bytes()),
-            None => self.refuse(host, &Refusal::Moved(address.to_string())),
+            None => self.refuse(host, refusal),
         }
     }
 }

@@ -21,7 +21,7 @@ use super::transaction::Verb;
 use super::{is_on, is_wrapped, why_transaction_ends, Route};
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
-use crate::model::errors::NO_LEADER;
+use crate::model::errors::no_leader;
 use crate::model::receipts::{BatchName, Tag};
 use crate::model::status::Status;
 use crate::server::commands::{Class, Known};
@@ -100,7 +100,7 @@ fn refusal<H: Handles>(host: &impl Host<H>) -> Refusal {
     let status = host.status();
     let address = leader(host, &status).map(|(_, address)| address).or(redirection(&status));
     let address = address.filter(|_| status.gateway.is_none()); // its clients take it for a plain server
-    address.map_or_else(|| Refusal::Error(NO_LEADER.into()), |address| Refusal::Moved(address.into()))
+    address.map_or_else(|| Refusal::Error(no_leader(&status)), |address| Refusal::Moved(address.into()))
 }
 
 impl<H: Handles> Default for Follower<H> {
@@ -423,7 +423,10 @@ impl<H: Handles> Follower<H> {
             }
             match (client.pipeline.aborted().cloned(), leader) {
                 (Some(refusal), _) => client.refuse(host, &refusal)?,
-                (_, Some((node, address))) if declines(node) => client.fall_back(host, address)?,
+                (_, Some((node, _))) if declines(node) => {
+                    let refusal = refusal(host);
+                    client.fall_back(host, &refusal)?
+                }
                 // A removed node will hear of no leader.
                 _ if client.attempts.is_over(self.note_leader(leader, now), now)
                     || leader.is_none() && host.is(Fact::IsRemoved)
@@ -584,10 +587,7 @@ impl<H: Handles> Follower<H> {
             outcome,
             BatchOutcome::Replies(_) | BatchOutcome::Note(_) | BatchOutcome::Paused { .. }
         );
-        client.is_interrupted |= matches!(
-            outcome,
-            BatchOutcome::InDoubt { .. } | BatchOutcome::Elsewhere { .. } | BatchOutcome::NotSent(_)
-        );
+        client.is_interrupted |= client.is_spent;
         let can_wait = |client: &Client<H>| {
             let connection = client.connection.expect("it has carried the batch");
             self.pool.borrow_mut().note_full(connection, client.batch.1, host.now())

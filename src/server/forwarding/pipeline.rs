@@ -229,11 +229,12 @@ impl<S> Pipeline<S> {
         self.commands.push_back(command);
     }
 
-    /// The first commands, as far as they have the same session. Nothing is sent before the leader has checked a watch.
+    /// The first commands, as far as they have the same session. Nothing is sent before the leader has checked a watch,
+    /// or has answered a blocking command.
     pub fn next_batch(&self) -> impl Iterator<Item = &Command<S>> {
-        let mut is_checking = false;
+        let mut is_complete = false;
         self.commands.iter().take_while(move |next| {
-            !std::mem::replace(&mut is_checking, next.verb == Verb::Since)
+            !std::mem::replace(&mut is_complete, matches!(next.verb, Verb::Since | Verb::Block))
                 && next.forwarded_session == self.commands[0].forwarded_session
                 && !next.is_withheld
         })

@@ -14,7 +14,6 @@ use crate::redis::{nonce_of, Delivery, Reply, Request};
 use crate::simulation::{Event, Simulation};
 use redisraft::link::{Aside, BatchOutcome, Forward, Forwarded};
 use redisraft::model::bridge::{ToLinks, ToMain};
-use redisraft::model::receipts::Tag;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.
@@ -103,7 +102,7 @@ impl Simulation {
         let connection = connections.get_mut(&id).expect("it was found or made");
         assert!(connection.unanswered.is_empty(), "P2: a client has one batch under way");
         let mut first: Vec<Request> = batch.commands.iter().map(|command| Request::decode(command)).collect();
-        let tag = batch.tag.as_ref().map(|tag| Tag::parse(tag).expect("a tag"));
+        let tag = batch.tag.map(|tag| tag.on(nonce_of(id).as_bytes()));
         (connection.batch, connection.tagged) = (batch.number, tag.map(|tag| tag.name.client));
         connection.unanswered = first.iter().map(|request| (request.origin, request.number)).collect();
         let (host, life) = connection.to;
@@ -112,7 +111,7 @@ impl Simulation {
         }
         // The rest of a batch may arrive much later, when the server has another role.
         let rest = first.split_off(1 + random.index(first.len()));
-        first.splice(..0, batch.tag.map(|tag| Request::of_node(vec![tag.into()])));
+        first.splice(..0, tag.map(|tag| Request::of_node(vec![tag.encode().into()])));
         for (requests, delay_us) in [(first, 0), (rest, random.long_tailed(5_000))] {
             if !requests.is_empty() {
                 let delay_us = self.network.client_delay_us() + if is_faulty { delay_us } else { 0 };

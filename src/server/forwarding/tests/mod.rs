@@ -1,5 +1,6 @@
 //! The invariants, on a server with one client that records what it is told.
 
+mod giving_up;
 mod receipts;
 
 use super::pipeline::encode;

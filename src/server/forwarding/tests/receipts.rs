@@ -6,7 +6,7 @@ use crate::server::commands::Step;
 use crate::server::forwarding::pipeline::words_of;
 use crate::server::{clients, gate};
 
-fn in_doubt() -> BatchOutcome {
+pub(super) fn in_doubt() -> BatchOutcome {
     BatchOutcome::InDoubt { nonce: "nonce".into() }
 }
 
@@ -16,7 +16,7 @@ fn note(word: &'static str) -> BatchOutcome {
 
 /// The node that forwards.
 impl Server {
-    fn learn(&mut self, logged: Vec<Logged>) {
+    pub(super) fn learn(&mut self, logged: Vec<Logged>) {
         self.forwarding.clone().follower.logged(self, logged);
         self.pass(Duration::ZERO);
     }
@@ -26,7 +26,7 @@ impl Server {
     }
 
     /// A receipt for the first batch.
-    fn receipt(&self, begun: usize, offset: usize, output: &'static str) -> Logged {
+    pub(super) fn receipt(&self, begun: usize, offset: usize, output: &'static str) -> Logged {
         let number = self.first_name().number;
         Logged::Receipt(Receipt {
             client: CLIENT,
@@ -39,7 +39,7 @@ impl Server {
     }
 
     /// The leader dies with the first batch. Node 3 leads next, with this in the log.
-    fn fail_over(&mut self, logged: Vec<Logged>) {
+    pub(super) fn fail_over(&mut self, logged: Vec<Logged>) {
         self.leader = None;
         self.report(in_doubt());
         self.learn(logged);
@@ -359,6 +359,14 @@ fn a_batch_is_executed_only_in_its_term_and_within_one_leadership() {
     assert!(server.execute("INCR", 0, ""));
     server.forwarding.clone().begin_leading(&mut server);
     assert!(!server.execute("INCR", 0, ""));
+}
+
+#[test]
+fn replies_that_a_broken_connection_has_left_unwritten_are_logged() {
+    let mut server = Server::leading(5, 1);
+    server.execute("PUBLISH", 20, ":1\r\n");
+    server.forwarding.clone().forget(&mut server, CLIENT);
+    assert_eq!(server.end_turn(), "1.2.3 1 0 4 :1;\n");
 }
 
 #[test]

@@ -219,7 +219,7 @@ impl Reply {
             ["-EXECABORT", ..] => Reply::Aborted,
             ["-MISCONF"] => Reply::Refused,
             ["-BUSY"] => Reply::Busy,
-            ["-CLUSTERDOWN" | "-TRYAGAIN", ..] => Reply::NoLeader,
+            ["-CLUSTERDOWN" | "-TRYAGAIN", ..] | ["-ERR", "not", "executed:", ..] => Reply::NoLeader,
             ["-MOVED", _, address] => Reply::Moved { address: address.to_string() },
             ["+:", word] => Reply::Number(number(word)),
             ["+$", register] => Reply::Register(register.parse().ok()),

@@ -254,6 +254,9 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             }
             Effect::StartTimer(time) => server.proxy.timer_us = Some(turn.now_us + time.as_micros() as u64),
             Effect::Began => server.proxy.is_due = true,
+            Effect::WriteUpTo(..) | Effect::PauseReading(_) | Effect::ResumeReading(_) => {
+                unreachable!("all commands and replies are short")
+            }
             // These servers have no signals, users, tracking or cache of scripts, and run no script while they follow.
             Effect::NoteLateReply(_)
             | Effect::Track(..)
@@ -291,6 +294,18 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         self.server.gate.pin(client(id));
         self.server.connections.get_mut(&id).expect("it is connected").output.reserve();
         id
+    }
+
+    fn insert_before(&mut self, _: &u64, _: &[u8]) -> bool {
+        false
+    }
+
+    fn backlog(&self, _: u64) -> usize {
+        0
+    }
+
+    fn bytes_in_socket(&self, _: u64) -> usize {
+        0
     }
 
     fn slot_of(&self, _: &[&[u8]]) -> u16 {

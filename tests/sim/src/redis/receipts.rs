@@ -160,6 +160,7 @@ impl Server {
                 assert!(losses >= MAX_LOSSES, "client {id} is given up after {losses} lost connections");
             }
             Disconnect::Shutdown => panic!("client {id} is not answered, and waits for no key"),
+            Disconnect::HungUp => assert!(connection.closed, "client {id} is given up, and is still there"),
             Disconnect::Transaction => {}
         }
     }

@@ -1,0 +1,112 @@
+//! Commands that are not sent again: their client has gone, or they may take the next leader down.
+
+use super::receipts::in_doubt;
+use super::*;
+use crate::model::errors::{LOST_LEADERS, STOPPED_LEADER};
+use crate::model::receipts::Logged;
+
+impl Server {
+    /// The leader dies without a word and without a receipt, and the next term begins.
+    fn lose_leader(&mut self) {
+        let next = self.leader.take().unwrap() + 1;
+        self.report(in_doubt());
+        self.leader = Some(next);
+        self.learn(vec![Logged::Term(next)]);
+    }
+}
+
+#[test]
+fn the_command_of_a_closed_connection_is_not_sent_again() {
+    let failures: [fn(&mut Server); 3] = [
+        Server::lose_leader,
+        |server| server.report(redirected()),
+        |server| server.report(BatchOutcome::NotSent("refused".into())),
+    ];
+    for fail in failures {
+        let mut server = Server { has_hung_up: true, ..Server::after(&["INCR a"]) };
+        fail(&mut server);
+        assert_eq!((server.sent(), server.reason), (vec![1], Some(Disconnect::HungUp)));
+    }
+}
+
+#[test]
+fn a_half_closed_client_is_served_unless_its_command_had_no_leader() {
+    for (leader, sent) in [(Some(2), 1), (None, 0)] {
+        let mut server = Server { has_hung_up: true, leader, ..Server::after(&[]) };
+        server.run("INCR a");
+        server.pass(Duration::ZERO);
+        server.leader = Some(2);
+        server.pass(WAIT / 10);
+        assert_eq!(server.sent().len(), sent);
+    }
+}
+
+#[test]
+fn a_blamed_command_gets_an_error_and_its_client_goes_on() {
+    for line in ["GET a", "EVAL x 0", "BRPOP a 0"] {
+        let mut server = Server::after(&[line]);
+        server.report(BatchOutcome::Blamed);
+        server.lose_leader();
+        assert_eq!((server.sent(), server.output()), (vec![1], format!("-{STOPPED_LEADER}\r\n")), "{line}");
+        assert!(server.forwarding.follower.library.borrow().all().is_empty());
+        server.run("INCR b");
+        server.pass(Duration::ZERO);
+        assert_eq!(server.sent(), [1, 1]);
+    }
+}
+
+#[test]
+fn a_blamed_write_that_was_committed_gets_its_reply() {
+    let mut server = Server::after(&["INCR a", "INCR b"]);
+    server.report(BatchOutcome::Blamed);
+    server.fail_over(vec![server.receipt(1, 0, ":1\r\n")]);
+    assert_eq!(server.output(), format!(":1\r\n-{STOPPED_LEADER}\r\n"));
+}
+
+#[test]
+fn a_blamed_transaction_is_refused_as_a_whole() {
+    let mut server = Server::after(&["MULTI", "INCR a", "EXEC"]);
+    server.report(BatchOutcome::Blamed);
+    server.lose_leader();
+    assert!(server.output().starts_with(&format!("+OK\r\n-{STOPPED_LEADER}\r\n-EXECABORT")));
+
+    let mut server = Server::after(&["MULTI", "INCR a", "EXEC"]);
+    server.report(replies(&["+OK\r\n", "+QUEUED\r\n"]));
+    server.report(BatchOutcome::Blamed);
+    server.lose_leader();
+    assert_eq!(server.output(), format!("+OK\r\n+QUEUED\r\n-{STOPPED_LEADER}\r\n"));
+    server.run("INCR b");
+    server.pass(Duration::ZERO);
+    assert_eq!((server.sent(), server.batches[1].continues), (vec![3, 1], false));
+}
+
+#[test]
+fn leaders_that_die_without_a_word_are_counted() {
+    for (line, leaders) in [("INCR a", 2), ("GET a", 2), ("BRPOP a 0", 10)] {
+        let mut server = Server::after(&[line]);
+        (0..leaders).for_each(|_| server.lose_leader());
+        assert_eq!(
+            (server.sent().len(), server.output()),
+            (leaders, format!("-{LOST_LEADERS}\r\n")),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_waiting_worker_outlives_any_number_of_leaders() {
+    let mut server = Server::after(&["BRPOP a 0"]);
+    for _ in 0..30 {
+        server.pass(10 * WAIT);
+        server.lose_leader();
+    }
+    assert_eq!((server.sent().len(), server.output().as_str()), (31, ""));
+}
+
+#[test]
+fn a_reset_after_one_failover_does_not_count_as_a_second_leader() {
+    let mut server = Server::after(&["GET a"]);
+    server.lose_leader();
+    server.report(in_doubt());
+    assert_eq!((server.sent().len(), server.output().as_str()), (3, ""));
+}
