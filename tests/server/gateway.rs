@@ -8,7 +8,7 @@ use cluster::{
 };
 
 /// On a loaded machine an election may take longer than clients wait by default.
-const FORWARDING: [&str; 3] = ["follower-proxy=yes", "share-config=yes", "leader-wait-ms=30000"];
+pub const FORWARDING: [&str; 3] = ["follower-proxy=yes", "share-config=yes", "leader-wait-ms=30000"];
 
 pub fn forwarding(options: Options) -> Cluster {
     let arguments = options.module_arguments.iter().cloned().chain(FORWARDING.map(String::from));

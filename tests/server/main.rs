@@ -29,6 +29,8 @@ mod failover;
 mod faults;
 mod forks;
 mod forwarding;
+mod forwarding_bounds;
+mod forwarding_faults;
 mod gate;
 mod gateway;
 mod gateway_settings;

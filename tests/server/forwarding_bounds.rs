@@ -1,0 +1,117 @@
+//! The memory and the connections that forwarding keeps.
+
+use crate::gateway::{forwarding, ready, setup};
+use cluster::{encode, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const MB: usize = 1_000_000;
+
+fn start(change: impl FnOnce(Setup) -> Setup) -> (Cluster, Server) {
+    let cluster = forwarding(Options { size: 1, ..Options::default() });
+    let gateway = ready(change(setup(&cluster.ports())));
+    (cluster, gateway)
+}
+
+fn assert_small(gateway: &Server) {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.pid().unwrap())).unwrap();
+    let peak_kb = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap();
+    println!("the gateway's peak: {peak_kb} KiB");
+    assert!(peak_kb.parse::<usize>().unwrap() << 10 < 100 * MB);
+}
+
+/// Stores a value of this length, and returns a `GET` of it with its reply.
+fn stored(cluster: &Cluster, length: usize) -> [Vec<u8>; 2] {
+    let (key, value) = (length.to_string(), "0123456789".repeat(length / 10));
+    assert!(cluster.connect(0).call(&["SET", &key, &value]).unwrap().is_ok());
+    [encode(&["GET", &key]), format!("${length}\r\n{value}\r\n").into()]
+}
+
+fn connect(gateway: &Server) -> TcpStream {
+    let stream = TcpStream::connect(gateway.address()).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream
+}
+
+fn expect(mut stream: &TcpStream, replies: &[u8], times: usize) {
+    let mut buffer = vec![0; 256 << 10];
+    for (time, piece) in (0..times).flat_map(|time| replies.chunks(256 << 10).map(move |piece| (time, piece)))
+    {
+        stream.read_exact(&mut buffer[..piece.len()]).unwrap();
+        assert!(buffer[..piece.len()] == *piece, "wrong replies in repetition {time}");
+    }
+}
+
+/// Each client writes its pipeline in one thread, and reads the replies in another.
+fn pipeline(gateway: &Server, clients: usize, [commands, replies]: &[Vec<u8>; 2], times: usize) {
+    let (streams, commands): (Vec<_>, _) =
+        ((0..clients).map(|_| connect(gateway)).collect(), &commands.repeat(times));
+    std::thread::scope(|scope| {
+        for mut stream in &streams {
+            scope.spawn(move || stream.write_all(commands).unwrap());
+            scope.spawn(move || expect(stream, replies, times));
+        }
+    });
+}
+
+#[test]
+fn a_gateway_stays_small_while_its_clients_read_long_replies() {
+    let _serial = serial(seconds(300));
+    for io_threads in [None, Some(2)] {
+        let (cluster, gateway) = start(|setup| Setup { io_threads, ..setup });
+        let [short, long, longest] = [20_000, MB, 10 * MB].map(|length| stored(&cluster, length));
+        pipeline(&gateway, 1, &long, 150);
+        pipeline(&gateway, 15, &longest, 1);
+        // The gateway's own reply stands between two bursts.
+        let ping = [encode(&["PING"]), b"+PONG\r\n".into()];
+        let mixed =
+            [0, 1].map(|side| [&short, &long, &short, &short, &ping].map(|pair| &pair[side][..]).concat());
+        pipeline(&gateway, 3, &mixed, 20);
+        assert_small(&gateway);
+    }
+}
+
+#[test]
+fn a_gateway_takes_long_commands_only_as_fast_as_the_leader() {
+    let _serial = serial(seconds(180));
+    let (_cluster, gateway) = start(|setup| setup);
+    pipeline(&gateway, 1, &[encode(&["SISMEMBER", "set", &"x".repeat(1_100_000)]), b":0\r\n".into()], 200);
+    assert_small(&gateway);
+}
+
+#[test]
+fn a_client_may_write_its_whole_pipeline_before_it_reads() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(|setup| setup);
+    let ([get, reply], mut stream) = (stored(&cluster, MB), connect(&gateway));
+    stream.write_all(&[get, encode(&["SISMEMBER", "set", &"x".repeat(MB)])].concat().repeat(40)).unwrap();
+    expect(&stream, &[&reply[..], b":0\r\n"].concat(), 40);
+}
+
+#[test]
+fn the_output_limit_disconnects_a_client_that_does_not_read() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) =
+        start(|setup| setup.server_arguments("--client-output-buffer-limit normal 16mb 0 0"));
+    let (long, mut stream) = (stored(&cluster, MB), connect(&gateway));
+    stream.write_all(&long[0].repeat(150)).unwrap();
+    wait_for("the limit", PATIENCE, || gateway.log_text().contains("overcoming of output buffer limits"));
+    pipeline(&gateway, 1, &long, 3);
+    assert_small(&gateway);
+}
+
+#[test]
+fn an_idle_gateway_gives_its_connections_back() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(|setup| setup);
+    let mut admin = cluster.connect(0);
+    let mut forwarded = || admin.run("CLIENT LIST").text().to_lowercase().matches("cmd=raft ").count();
+    let mut clients = [(); 20].map(|()| gateway.connect());
+    clients.iter_mut().for_each(|client| client.send(&["BLPOP", "jobs", "0"]).unwrap());
+    wait_for("a connection for each client", PATIENCE, || forwarded() == 20);
+    assert_eq!(cluster.connect(0).run(&format!("RPUSH jobs{}", " job".repeat(20))).integer(), 20);
+    clients.iter_mut().for_each(|client| assert_eq!(client.receive().unwrap().text(), "jobs job"));
+    wait_for("the connections to close", PATIENCE, || forwarded() == 0);
+    assert_eq!(clients[0].run("INCR n").integer(), 1);
+}

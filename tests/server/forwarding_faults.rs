@@ -1,0 +1,212 @@
+//! Forwarded commands that stop a leader, lose their client, or lose their connection.
+
+use crate::gateway::{forwarding, ready, setup, FORWARDING};
+use cluster::{free_port, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, PATIENCE};
+use nix::sys::socket::{setsockopt, sockopt::Linger};
+use redisraft::model::errors::{LOST_LEADERS, STOPPED_LEADER};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const ENDLESS: [&str; 3] = ["EVAL", "redis.call('INCR', 'runs') while true do end", "0"];
+/// More memory than [`limit_memory`] allows.
+const TOO_LARGE: [&str; 4] = ["SETRANGE", "runs", "500000000", "x"];
+
+fn behind_gateway(server_arguments: &str) -> (Cluster, Server, Connection) {
+    let cluster = forwarding(Options {
+        module_arguments: vec!["election-timeout=2000".into()],
+        server_arguments: Some(server_arguments.into()),
+        ..Options::default()
+    });
+    let gateway = ready(setup(&cluster.ports()));
+    let mut client = gateway.connect();
+    client.set_timeout(PATIENCE).unwrap();
+    assert!(client.run("SET up 1").is_ok());
+    (cluster, gateway, client)
+}
+
+fn limit_memory(cluster: &Cluster) {
+    for pid in (0..cluster.size()).map(|node| cluster.server_at(node).pid().unwrap()) {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let size_kb = status.split_whitespace().skip_while(|word| *word != "VmSize:").nth(1).unwrap();
+        let limit = format!("--as={}", (size_kb.parse::<u64>().unwrap() << 10) + (400 << 20));
+        assert!(Command::new("prlimit")
+            .args([&format!("--pid={pid}"), &limit, "--core=0"])
+            .status()
+            .unwrap()
+            .success());
+    }
+}
+
+fn assert_refused(client: &mut Connection, error: &str) {
+    assert_eq!(client.receive().unwrap().text(), error);
+    assert_eq!(client.run("INCR runs").integer(), 1, "the cluster serves, and the command had no effect");
+}
+
+fn wait_outstanding(gateway: &Server, count: usize) {
+    wait_for("the commands", PATIENCE, || gateway.field("raft_proxy_outstanding_reqs") == count.to_string());
+}
+
+#[test]
+fn an_endless_script_costs_one_node_and_no_other_clients_command() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, gateway, mut client) = behind_gateway("--busy-reply-threshold 100");
+    let (leader, mut worker) = (cluster.leader(), gateway.connect());
+    worker.send(&["BLPOP", "jobs", "0"]).unwrap();
+    cluster.wait_blocked(leader, 1);
+    assert!(cluster.connect(leader).run("CONFIG SET raft.main-stall-limit 2000").is_ok());
+    client.send(&ENDLESS).unwrap();
+    assert_refused(&mut client, STOPPED_LEADER);
+    assert_eq!(client.run("RPUSH jobs job").integer(), 1);
+    assert_eq!(worker.receive().unwrap().text(), "jobs job");
+}
+
+#[test]
+fn an_endless_script_is_not_sent_again_after_shutdown_nosave() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, _gateway, mut client) = behind_gateway("--busy-reply-threshold 100");
+    let leader = cluster.leader();
+    let mut operator = cluster.connect(leader);
+    client.send(&ENDLESS).unwrap();
+    wait_for("the script", PATIENCE, || operator.run("PING").is_error("BUSY"));
+    operator.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
+    assert_refused(&mut client, STOPPED_LEADER);
+}
+
+#[test]
+fn a_command_that_crashes_the_leader_costs_one_node() {
+    let _serial = serial(seconds(180));
+    let (cluster, _gateway, mut client) = behind_gateway("--crash-memcheck-enabled no");
+    limit_memory(&cluster);
+    client.send(&TOO_LARGE).unwrap();
+    assert_refused(&mut client, STOPPED_LEADER);
+}
+
+#[test]
+fn a_command_that_kills_leaders_without_a_word_is_not_sent_to_a_third() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, _gateway, mut client) = behind_gateway("--crash-log-enabled no");
+    limit_memory(&cluster);
+    client.send(&TOO_LARGE).unwrap();
+    let mut dead = Vec::new();
+    wait_for("two deaths", PATIENCE, || {
+        dead = (0..3).filter(|node| cluster.server(*node).has_exited()).collect();
+        dead.len() == 2
+    });
+    cluster.server(dead[1]).wait_exit();
+    cluster.restart(dead[1]);
+    assert_refused(&mut client, LOST_LEADERS);
+}
+
+#[test]
+fn the_writes_of_a_closed_connection_do_not_reach_the_next_leader() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, gateway, mut impatient) = behind_gateway("--hz 10");
+    let leader = cluster.leader();
+    cluster.calm();
+    cluster.server(leader).pause();
+    impatient.send(&["SET", "sent", "old"]).unwrap();
+    wait_outstanding(&gateway, 1);
+    impatient.send(&["SET", "unread", "old"]).unwrap();
+    drop(impatient);
+    cluster.kill(leader);
+    wait_outstanding(&gateway, 0);
+    assert_eq!(gateway.connect().run("EXISTS sent unread").integer(), 0);
+}
+
+/// Stands before a server, as a NAT does.
+struct Relay(Arc<Mutex<Vec<Relayed>>>);
+
+struct Relayed {
+    sides: [TcpStream; 2],
+    /// It has carried the word `doomed` to the server.
+    is_doomed: bool,
+}
+
+impl Relayed {
+    /// Returns whether the connection is still open.
+    fn carry(&mut self, from: usize) -> bool {
+        let mut bytes = [0; 16 << 10];
+        let Ok(count) = self.sides[from].read(&mut bytes) else { return true };
+        self.is_doomed |= from == 0 && bytes[..count].windows(6).any(|word| word == b"doomed");
+        count > 0 && self.sides[1 - from].write_all(&bytes[..count]).is_ok()
+    }
+}
+
+impl Relay {
+    fn start(port: u16, target: u16) -> Relay {
+        let (relay, listener) = (Relay(Arc::default()), TcpListener::bind(("127.0.0.1", port)).unwrap());
+        listener.set_nonblocking(true).unwrap();
+        let connections = Arc::downgrade(&relay.0);
+        std::thread::spawn(move || {
+            while let Some(connections) = connections.upgrade() {
+                std::thread::sleep(Duration::from_millis(2));
+                let mut connections = connections.lock().unwrap();
+                if let Ok(sides) = listener
+                    .accept()
+                    .and_then(|(near, _)| Ok([near, TcpStream::connect(("127.0.0.1", target))?]))
+                {
+                    sides.iter().for_each(|side| side.set_nonblocking(true).unwrap());
+                    connections.push(Relayed { sides, is_doomed: false });
+                }
+                connections.retain_mut(|relayed| relayed.carry(0) && relayed.carry(1));
+            }
+        });
+        relay
+    }
+
+    fn reset_doomed(&self) {
+        let reset = |side| setsockopt(&side, Linger, &libc::linger { l_onoff: 1, l_linger: 0 }).unwrap();
+        wait_for("the doomed command", PATIENCE, || {
+            let mut connections = self.0.lock().unwrap();
+            connections.extract_if(.., |it| it.is_doomed).flat_map(|it| it.sides).map(reset).count() > 0
+        });
+    }
+}
+
+/// The leader is paused, so that it finds the command and the reset in one turn.
+#[test]
+fn a_reset_connection_to_a_living_leader_costs_no_reply() {
+    let _serial = serial(seconds(180));
+    let front = free_port();
+    let module = format!("addr=127.0.0.1:{front} election-timeout=10000 {}", FORWARDING.join(" "));
+    let mut leader = Server::start(Setup {
+        module: Some(module.split(' ').map(String::from).collect()),
+        ..Setup::plain()
+    });
+    let (relay, mut producer) = (Relay::start(front, leader.port()), leader.connect());
+    assert!(producer.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    wait_for("shared users", PATIENCE, || leader.field("raft_config_shared") == "yes");
+    let gateway = ready(setup(&[leader.port()]));
+    let mut client = gateway.connect();
+    assert!(client.run("SET up 1").is_ok());
+    leader.pause();
+    client.send(&["PUBLISH", "doomed", "hello"]).unwrap();
+    relay.reset_doomed();
+    leader.resume();
+    assert_eq!(client.receive().unwrap().integer(), 0);
+
+    for is_push_first in [true, false] {
+        client.send(&["BLPOP", "doomed", "0"]).unwrap();
+        wait_for("the pop", PATIENCE, || {
+            producer
+                .run("CLIENT LIST")
+                .text()
+                .lines()
+                .any(|line| line.contains("flags=b") && line.to_lowercase().contains("cmd=raft "))
+        });
+        leader.pause();
+        for pushes in [is_push_first, !is_push_first] {
+            match pushes {
+                true => producer.send(&["RPUSH", "doomed", "job"]).unwrap(),
+                false => relay.reset_doomed(),
+            }
+        }
+        leader.resume();
+        assert_eq!(producer.receive().unwrap().integer(), 1);
+        assert_eq!(client.receive().unwrap().text(), "doomed job");
+        assert_eq!(producer.run("LLEN doomed").integer(), 0);
+    }
+}
