@@ -45,6 +45,12 @@ fn assert_refused(client: &mut Connection, error: &str) {
     assert_eq!(client.run("INCR runs").integer(), 1, "the cluster serves, and the command had no effect");
 }
 
+/// Waits until the leader has blocked a forwarded command. A gateway's tap is a blocked client too.
+fn wait_for_pop(leader: &mut Connection) {
+    let is_pop = |line: &str| line.contains("flags=b") && line.contains("cmd=raft ");
+    wait_for("the pop", PATIENCE, || leader.run("CLIENT LIST").text().to_lowercase().lines().any(is_pop));
+}
+
 fn wait_outstanding(gateway: &Server, count: usize) {
     wait_for("the commands", PATIENCE, || gateway.field("raft_proxy_outstanding_reqs") == count.to_string());
 }
@@ -55,7 +61,7 @@ fn an_endless_script_costs_one_node_and_no_other_clients_command() {
     let (mut cluster, gateway, mut client) = behind_gateway("--busy-reply-threshold 100");
     let (leader, mut worker) = (cluster.leader(), gateway.connect());
     worker.send(&["BLPOP", "jobs", "0"]).unwrap();
-    cluster.wait_blocked(leader, 1);
+    wait_for_pop(&mut cluster.connect(leader));
     assert!(cluster.connect(leader).run("CONFIG SET raft.main-stall-limit 2000").is_ok());
     client.send(&ENDLESS).unwrap();
     assert_refused(&mut client, STOPPED_LEADER);
@@ -190,13 +196,7 @@ fn a_reset_connection_to_a_living_leader_costs_no_reply() {
 
     for is_push_first in [true, false] {
         client.send(&["BLPOP", "doomed", "0"]).unwrap();
-        wait_for("the pop", PATIENCE, || {
-            producer
-                .run("CLIENT LIST")
-                .text()
-                .lines()
-                .any(|line| line.contains("flags=b") && line.to_lowercase().contains("cmd=raft "))
-        });
+        wait_for_pop(&mut producer);
         leader.pause();
         for pushes in [is_push_first, !is_push_first] {
             match pushes {
