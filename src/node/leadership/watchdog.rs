@@ -144,7 +144,11 @@ impl Watchdog {
         self.asked = self.asked.max(answered);
         let since = |at_us: u64| now_us.saturating_sub(at_us);
         let over = |idle_us: u64, limit_ms: u64| limit_ms > 0 && idle_us >= limit_ms.saturating_mul(1000);
-        let main_limit_ms = self.backoff.stretch(settings.main_stall_limit_ms, now_us);
+        // A hand-over stretches the limit for the next stall. The present one goes on.
+        let main_limit_ms = match self.stalls.main {
+            true => settings.main_stall_limit_ms,
+            false => self.backoff.stretch(settings.main_stall_limit_ms, now_us),
+        };
         let stalls = Stalls {
             disk: self.is_log_displaced
                 || self.disk_is_busy() && over(since(self.disk_moved_us), settings.disk_stall_limit_ms),
@@ -251,6 +255,14 @@ mod tests {
         assert!(watch(&mut dog, 29_500_000, 31 * SECOND_US, false).main);
         watch(&mut dog, 31 * SECOND_US, 700 * SECOND_US, true);
         assert!(watch(&mut dog, 700_500_000, 711 * SECOND_US, false).main, "that is forgotten after a while");
+    }
+
+    #[test]
+    fn a_stalled_main_thread_stays_stalled_after_its_hand_over() {
+        let mut dog = Watchdog::default();
+        assert!(watch(&mut dog, 0, 11 * SECOND_US, false).main);
+        dog.handed_over(11 * SECOND_US);
+        assert!(watch(&mut dog, 11_500_000, 12 * SECOND_US, false).main);
     }
 
     #[test]
