@@ -5,6 +5,7 @@
 #   scripts/test.sh --ci                  all checks, and the lints that need Java, Go, helm and other tools
 #   scripts/test.sh PART .. [-- TEXT ..]  only these parts; of server and chaos tests only those with a TEXT in their name
 # FULL=1 runs the long fault loops. TEST_PROFILE=dev uses the unoptimised build of `cargo test`, as --quick does.
+# RUST_TEST_THREADS=N runs N server tests at a time, instead of two for each core.
 # Inputs and seeds are the recorded ones, so the result depends on the code alone. scripts/search.sh looks for new ones.
 # In the background, start it with setsid: when its shell ends, the system wakes every server that a test has paused.
 set -euo pipefail

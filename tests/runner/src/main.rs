@@ -45,7 +45,9 @@ fn choose(names: &[&str]) -> Result<Vec<Part>, String> {
 
 /// Returns whether all parts have passed.
 fn run(parts: &[Part], filters: &[String], logs: &Path) -> bool {
-    let mut queue = Queue::new(parts, thread::available_parallelism().map_or(1, usize::from));
+    let slots = std::env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
+    let slots = slots.expect("RUST_TEST_THREADS is a number");
+    let mut queue = Queue::new(parts, slots, thread::available_parallelism().map_or(1, usize::from));
     let (mut report, mut running) = (Report::start(), BTreeSet::new());
     let mut next_progress = Instant::now() + PROGRESS_INTERVAL;
     let (sender, ended) = mpsc::channel();

@@ -18,7 +18,7 @@ pub struct Part {
 /// How much of the machine one job of a part gets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// So many slots. There are two for each core, because a server test waits for half of its time.
+    /// So many slots. By default there are two for each core, because a server test waits for half of its time.
     Slots(usize),
     /// The CPU time that the other jobs leave. For work that depends on no clock.
     Idle,

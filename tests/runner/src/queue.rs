@@ -4,8 +4,6 @@ use std::collections::VecDeque;
 
 use crate::parts::{Part, Share};
 
-const SLOTS_PER_CORE: usize = 2;
-
 struct Entry<J> {
     part: Part,
     /// `None` until the part's needs have passed, because its tests cannot be listed before they are built.
@@ -22,13 +20,14 @@ impl<J> Entry<J> {
 
 pub struct Queue<J> {
     entries: Vec<Entry<J>>,
+    slots: usize,
     cores: usize,
 }
 
 impl<J> Queue<J> {
-    pub fn new(parts: &[Part], cores: usize) -> Self {
+    pub fn new(parts: &[Part], slots: usize, cores: usize) -> Self {
         let entry = |part: &Part| Entry { part: *part, waiting: None, running: 0, has_failed: false };
-        Self { entries: parts.iter().map(entry).collect(), cores }
+        Self { entries: parts.iter().map(entry).collect(), slots, cores }
     }
 
     /// Asks for the jobs of each part whose needs have now passed. A part without jobs has failed.
@@ -65,7 +64,7 @@ impl<J> Queue<J> {
             }
         }
         match share {
-            Share::Slots(wanted) => slots == 0 || slots + wanted <= SLOTS_PER_CORE * self.cores,
+            Share::Slots(wanted) => slots == 0 || slots + wanted <= self.slots,
             Share::Idle => idle_jobs < self.cores,
         }
     }
@@ -103,7 +102,7 @@ mod tests {
     fn jobs_start_in_order_as_slots_become_free_and_idle_jobs_take_no_slot() {
         let parts =
             [command("a", 1, ""), command("b", 2, ""), command("c", 1, ""), idle("d", ""), idle("e", "")];
-        let mut queue = Queue::new(&parts, 1);
+        let mut queue = Queue::new(&parts, 2, 1);
         assert_eq!(start_all(&mut queue), ["a", "d"]);
         for (ended, next) in [("a", "b"), ("d", "e"), ("b", "c")] {
             queue.finish(ended, true);
@@ -114,7 +113,7 @@ mod tests {
     #[test]
     fn a_part_runs_only_after_its_needs_have_passed() {
         for has_passed in [true, false] {
-            let mut queue = Queue::new(&[idle("a", ""), Part { needs: &["a"], ..idle("b", "") }], 2);
+            let mut queue = Queue::new(&[idle("a", ""), Part { needs: &["a"], ..idle("b", "") }], 4, 2);
             assert_eq!(start_all(&mut queue), ["a"]);
             queue.finish("a", has_passed);
             assert_eq!(start_all(&mut queue) == ["b"], has_passed);
@@ -124,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_part_fails_if_one_job_fails_or_if_it_has_none() {
-        let mut queue = Queue::new(&[idle("two", ""), idle("none", "")], 1);
+        let mut queue = Queue::new(&[idle("two", ""), idle("none", "")], 2, 1);
         queue.admit(|part| if part.name == "two" { vec![false, true] } else { Vec::new() });
         while let Some(has_passed) = queue.start_next() {
             queue.finish("two", has_passed);
