@@ -15,7 +15,7 @@ workflows="$PWD/target/lint/workflows"
 "$workflows/bin/actionlint" .github/workflows/*.yml
 
 shellcheck --exclude SC1091,SC2034 .ci/run scripts/{apps,bootstrap,demo,dependencies,figures,from-conda,large,lint-scripts}.sh \
-    scripts/{manual,matrix,oldest-rust,put-figures,release,rustc-wrapper,test,upgrade}.sh
+    scripts/{manual,matrix,oldest-rust,put-figures,release,rustc-wrapper,test,upgrade}.sh packaging/entrypoint.sh
 ruff check --quiet --no-cache scripts examples/pytest
 mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/*.py
 echo "the scripts pass their lints"

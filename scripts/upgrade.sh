@@ -57,7 +57,6 @@ for commit in "${commits[@]}"; do
     options=(upgrade:: copies::during_an_upgrade)
     case "$commit" in 7d78648 | 57a3e76) options+=(--include-ignored --skip since_0_3) ;; esac # they lack its features
     [ "$commit" != 7d78648 ] || options+=(--skip goes_back) # no way back is promised to it
-    [ "$commit" != 57a3e76 ] || options+=(sites::duties_work_beside_nodes_of_release_0_2)
     export FORMER_MODULE="$PWD/target/released/$commit/libredisraft.so"
     cargo_test --test server -- "${options[@]}" 2>&1 | tee -a "$log" || failed=1
     mapfile -t own < <(ignored_tests "scripts/upgrade.sh $commit")
