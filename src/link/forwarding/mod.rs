@@ -15,6 +15,7 @@ mod window;
 pub use answers::{Aside, BLAME};
 pub use proof::{challenge, proof, proven_secret, ForwardedSession};
 pub use tag::{hexadecimal, BatchName, Tag};
+pub use window::ReplySize;
 
 use crate::link::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
 use crate::link::reactor::{Class, Reactor, Readiness};
@@ -75,8 +76,8 @@ pub enum BatchOutcome {
     Replies(Vec<Bytes>),
     /// The server's note on the first unanswered command.
     Note(Vec<Bytes>),
-    /// No more is read until the main thread resumes the connection. `is_long`: it will then read a reply of any length.
-    Paused { is_long: bool },
+    /// No more is read until the main thread resumes the connection.
+    Paused { size: ReplySize },
     /// A command of this batch has crashed or stalled the server. The end of the connection is reported next.
     Blamed,
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.

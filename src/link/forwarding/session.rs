@@ -223,14 +223,14 @@ impl Session {
             self.window = Window::Open(0);
             return;
         };
-        self.window = self.window.after_read(count, has_replies, socket.input.len(), share);
+        self.window = self.window.after_read(count, has_replies, &socket.input, share);
         if socket.input.len() > LONG_INPUT_BYTES && socket.input.capacity() < MAPPED_BYTES {
             socket.input.reserve(MAPPED_BYTES);
         }
-        if let Window::Paused { is_long } = self.window {
+        if let Window::Paused(size) = self.window {
             // The start of the next reply would keep the memory of all earlier ones.
             socket.input = BytesMut::from(&socket.input[..]);
-            reactor.events.push(event(request.client, request.number, BatchOutcome::Paused { is_long }));
+            reactor.events.push(event(request.client, request.number, BatchOutcome::Paused { size }));
         }
     }
 

@@ -6,10 +6,11 @@
 //! ```
 //!
 //! * P17 While a client reads, its backlog is at most its share and one reply. Replies that are longer than a connection's
-//!   window also share a budget, so that their memory does not grow with the number of clients.
+//!   window also take turns, so that their memory does not grow with the number of clients.
 //! * P18 A client that does not read is never kept waiting for good. Many libraries write a whole pipeline before they read.
 //!   Its backlog grows as on a plain server, until the server's `client-output-buffer-limit` disconnects it.
 
+use crate::link::ReplySize;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -18,11 +19,13 @@ use std::time::Duration;
 const ALL_SHARES_BYTES: usize = 8 << 20;
 const MIN_SHARE_BYTES: usize = 64 << 10;
 const MAX_SHARE_BYTES: usize = 1 << 20;
-/// The budget of long replies. The length of a reply is unknown before its end, so until then it counts as the second value.
-const LONG_BUDGET_BYTES: usize = 24 << 20;
-const LONG_REPLY_BYTES: usize = 10 << 20;
-/// A long reply counts for this long at most, so that a slow client or connection does not hold up the others.
-const LONG_TIME: Duration = Duration::from_secs(3);
+/// So many medium and long replies are fetched at a time. Each size has its own places, so medium replies pass long ones.
+const MEDIUM_PLACES: usize = 6;
+const LONG_PLACES: usize = 2;
+/// A reply keeps its place until the client has read it. A slow connection or client must not hold up the others, so the
+/// arrival and the reading each have a limit.
+const ARRIVAL_TIME: Duration = Duration::from_secs(3);
+const READING_TIME: Duration = Duration::from_millis(500);
 /// A client that has read nothing for this long counts as not reading. Its share then doubles with each further step, so a
 /// short pause of a reader costs little memory.
 const STALL: Duration = Duration::from_millis(500);
@@ -30,6 +33,8 @@ const STALL_STEP: Duration = Duration::from_millis(200);
 
 struct Backlog {
     bytes: usize,
+    /// At most so many of these are the leader's replies. Messages and this server's own replies delay no command.
+    fetched: usize,
     /// The bytes in the client's socket. The server frees a reply only as a whole, so these show the progress within one.
     in_socket: usize,
     moved_at: Duration,
@@ -39,26 +44,35 @@ struct Backlog {
 pub struct Paused {
     pub client: u64,
     pub connection: u64,
-    pub is_long: bool,
+    pub size: ReplySize,
 }
 
-/// A long reply that counts for the budget.
-struct Long {
-    since: Duration,
+/// A medium or long reply that is being fetched or read.
+struct Place {
+    client: u64,
+    size: ReplySize,
     is_arriving: bool,
+    until: Duration,
 }
 
 #[derive(Default)]
 pub struct Flow {
     /// By client. Backlogs below [`MIN_SHARE_BYTES`] are left out.
     backlogs: BTreeMap<u64, Backlog>,
-    long: BTreeMap<u64, Long>,
+    places: Vec<Place>,
     paused: VecDeque<Paused>,
 }
 
 impl Flow {
-    /// Records the backlog of a client. `in_socket` costs a system call.
-    pub fn measure(&mut self, client: u64, bytes: usize, in_socket: impl FnOnce() -> usize, now: Duration) {
+    /// Records the backlog of a client, to which replies of `added` bytes have just come. `in_socket` costs a system call.
+    pub fn measure(
+        &mut self,
+        client: u64,
+        bytes: usize,
+        added: usize,
+        in_socket: impl FnOnce() -> usize,
+        now: Duration,
+    ) {
         if bytes < MIN_SHARE_BYTES {
             self.backlogs.remove(&client);
             return;
@@ -67,13 +81,22 @@ impl Flow {
         let unmoved =
             self.backlogs.get(&client).filter(|last| bytes >= last.bytes && in_socket == last.in_socket);
         let moved_at = unmoved.map_or(now, |last| last.moved_at);
-        self.backlogs.insert(client, Backlog { bytes, in_socket, moved_at });
+        let fetched = bytes.min(added + self.backlogs.get(&client).map_or(0, |last| last.fetched));
+        self.backlogs.insert(client, Backlog { bytes, fetched, in_socket, moved_at });
     }
 
     /// The clients whose backlogs the next [`Flow::resume`] depends on.
     pub fn to_measure(&self) -> Vec<u64> {
-        let clients = self.paused.iter().map(|paused| &paused.client).chain(self.long.keys());
+        let clients = self
+            .paused
+            .iter()
+            .map(|paused| &paused.client)
+            .chain(self.places.iter().map(|place| &place.client));
         clients.filter(|client| self.backlogs.contains_key(client)).copied().collect()
+    }
+
+    pub fn has_backlog(&self, client: u64) -> bool {
+        self.backlogs.contains_key(&client)
     }
 
     /// Whether more replies may be fetched for the client.
@@ -82,7 +105,7 @@ impl Flow {
         let share = (ALL_SHARES_BYTES / self.backlogs.len()).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
         let stalled_for = now.checked_sub(backlog.moved_at + STALL);
         let doublings = stalled_for.map_or(0, |time| 1 + time.as_millis() / STALL_STEP.as_millis());
-        backlog.bytes >> doublings.min(u128::from(usize::BITS - 1)) < share
+        backlog.fetched >> doublings.min(u128::from(usize::BITS - 1)) < share
     }
 
     pub fn pause(&mut self, paused: Paused) {
@@ -93,43 +116,40 @@ impl Flow {
         !self.paused.is_empty()
     }
 
-    /// The client's connection has brought replies, or has ended. Returns whether it was reading a long reply.
-    pub fn note_report(&mut self, client: u64) -> bool {
+    /// The client's connection has brought replies, or has ended.
+    pub fn note_report(&mut self, client: u64, now: Duration) {
         self.paused.retain(|paused| paused.client != client);
-        self.long.get_mut(&client).is_some_and(|long| std::mem::take(&mut long.is_arriving))
+        for place in self.places.iter_mut().filter(|place| place.client == client && place.is_arriving) {
+            (place.is_arriving, place.until) = (false, now + READING_TIME);
+        }
     }
 
     /// Returns the connections that may read on, in the order in which they have paused.
     pub fn resume(&mut self, now: Duration) -> Vec<u64> {
-        let (mut used, mut resumed) = (0, Vec::new());
-        self.long.retain(|client, long| {
-            let read = self.backlogs.get(client).filter(|backlog| now < backlog.moved_at + STALL);
-            let bytes =
-                if long.is_arriving { LONG_REPLY_BYTES } else { read.map_or(0, |backlog| backlog.bytes) };
-            let counts = bytes > 0 && now < long.since + LONG_TIME;
-            used += if counts { bytes.min(LONG_REPLY_BYTES) } else { 0 };
-            counts
-        });
+        let (mut places, mut resumed) = (std::mem::take(&mut self.places), Vec::new());
+        places.retain(|place| now < place.until && (place.is_arriving || !self.has_room(place.client, now)));
         for paused in std::mem::take(&mut self.paused) {
-            let exceeds_budget = paused.is_long && used + LONG_REPLY_BYTES > LONG_BUDGET_BYTES;
-            if exceeds_budget || !self.has_room(paused.client, now) {
+            let Paused { client, connection, size } = paused;
+            let most = if size == ReplySize::Long { LONG_PLACES } else { MEDIUM_PLACES };
+            if places.iter().filter(|place| place.size == size).count() >= most || !self.has_room(client, now)
+            {
                 self.paused.push_back(paused);
                 continue;
             }
-            if paused.is_long {
-                used += LONG_REPLY_BYTES;
-                self.long.insert(paused.client, Long { since: now, is_arriving: true });
+            if size != ReplySize::Short {
+                places.push(Place { client, size, is_arriving: true, until: now + ARRIVAL_TIME });
             }
-            resumed.push(paused.connection);
+            resumed.push(connection);
         }
+        self.places = places;
         resumed
     }
 
     /// The client has disconnected.
     pub fn forget(&mut self, client: u64) {
-        self.note_report(client);
+        self.paused.retain(|paused| paused.client != client);
+        self.places.retain(|place| place.client != client);
         self.backlogs.remove(&client);
-        self.long.remove(&client);
     }
 }
 
@@ -139,20 +159,20 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(100);
 
-    fn pause(flow: &mut Flow, client: u64, is_long: bool) {
-        flow.pause(Paused { client, connection: client, is_long });
+    fn pause(flow: &mut Flow, client: u64, size: ReplySize) {
+        flow.pause(Paused { client, connection: client, size });
     }
 
     #[test]
     fn a_slow_reader_gets_more_replies_only_when_it_has_caught_up() {
         let mut flow = Flow::default();
-        pause(&mut flow, 1, false);
+        pause(&mut flow, 1, ReplySize::Short);
         for step in 0..100 {
             let now = NOW + STALL / 2 * step;
-            flow.measure(1, 2 * MAX_SHARE_BYTES, || step as usize, now);
+            flow.measure(1, 2 * MAX_SHARE_BYTES, MAX_SHARE_BYTES, || step as usize, now);
             assert_eq!(flow.resume(now), []);
         }
-        flow.measure(1, MAX_SHARE_BYTES - 1, || 0, 2 * NOW);
+        flow.measure(1, MAX_SHARE_BYTES - 1, 0, || 0, 2 * NOW);
         assert_eq!(flow.resume(2 * NOW), [1]);
     }
 
@@ -165,23 +185,32 @@ mod tests {
             (STALL, 1 << 22, false),
             (NOW, 1 << 40, true),
         ] {
-            flow.measure(1, bytes, || 7, NOW + after);
+            flow.measure(1, bytes, bytes, || 7, NOW + after);
             assert_eq!(flow.has_room(1, NOW + after), has_room, "{bytes} after {after:?}");
         }
     }
 
     #[test]
+    fn the_unread_messages_of_a_subscriber_delay_no_command() {
+        let mut flow = Flow::default();
+        flow.measure(1, 20 << 20, 5, || 0, NOW);
+        assert!(flow.has_room(1, NOW));
+    }
+
+    #[test]
     fn long_replies_take_turns_and_short_ones_pass_them() {
         let mut flow = Flow::default();
-        (1..=7).for_each(|client| pause(&mut flow, client, client < 7));
-        assert_eq!(flow.resume(NOW), [1, 2, 7]);
-        flow.note_report(1);
-        flow.measure(1, LONG_REPLY_BYTES, || 0, NOW);
+        (1..=6).for_each(|client| pause(&mut flow, client, ReplySize::Long));
+        pause(&mut flow, 7, ReplySize::Short);
+        pause(&mut flow, 8, ReplySize::Medium);
+        assert_eq!(flow.resume(NOW), [1, 2, 7, 8]);
+        flow.note_report(1, NOW);
+        flow.measure(1, 10 << 20, 10 << 20, || 0, NOW);
         assert_eq!(flow.resume(NOW), [], "the reply has arrived, and is not read yet");
-        flow.measure(1, 0, || 0, NOW);
+        flow.measure(1, 0, 0, || 0, NOW);
         assert_eq!(flow.resume(NOW), [3]);
         flow.forget(2);
         assert_eq!(flow.resume(NOW), [4]);
-        assert_eq!(flow.resume(NOW + LONG_TIME), [5, 6], "two connections hang");
+        assert_eq!(flow.resume(NOW + ARRIVAL_TIME), [5, 6], "two connections hang");
     }
 }

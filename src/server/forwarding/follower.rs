@@ -342,8 +342,15 @@ impl<H: Handles> Follower<H> {
         }
     }
 
-    fn measure_backlog(&self, host: &impl Host<H>, id: u64, now: Duration) {
-        self.flow.borrow_mut().measure(id, host.backlog(id), || host.bytes_in_socket(id), now);
+    fn measure_backlog(&self, host: &impl Host<H>, id: u64, added: usize, now: Duration) {
+        self.flow.borrow_mut().measure(id, host.backlog(id), added, || host.bytes_in_socket(id), now);
+    }
+
+    fn is_behind_in_reading(&self, host: &impl Host<H>, id: u64, now: Duration) -> bool {
+        if self.flow.borrow().has_backlog(id) {
+            self.measure_backlog(host, id, 0, now);
+        }
+        !self.flow.borrow().has_room(id, now)
     }
 
     /// Lets the paused connections read on whose clients have room for more replies (P17).
@@ -353,7 +360,7 @@ impl<H: Handles> Follower<H> {
         }
         let behind = self.flow.borrow().to_measure();
         for id in behind {
-            self.measure_backlog(host, id, now);
+            self.measure_backlog(host, id, 0, now);
             self.clients.borrow_mut().entry(id).and_modify(|client| client.write_early(host, now));
         }
         let resumed = self.flow.borrow_mut().resume(now);
@@ -438,8 +445,7 @@ impl<H: Handles> Follower<H> {
                 }
                 (_, Some(leader)) if client.attempts.may_send(now) && !awaits_login => {
                     client.check_presence(host)?;
-                    self.measure_backlog(host, client.id, now);
-                    if !self.flow.borrow().has_room(client.id, now) {
+                    if self.is_behind_in_reading(host, client.id, now) {
                         client.write_early(host, now);
                         break;
                     }
@@ -547,7 +553,7 @@ impl<H: Handles> Follower<H> {
         self.update(host, id, |host, client| {
             let is_for_any_batch = matches!(report.outcome, BatchOutcome::Blamed | BatchOutcome::Paused { .. });
             if client.errands.is_some() && !is_for_any_batch {
-                self.flow.borrow_mut().note_report(id);
+                self.flow.borrow_mut().note_report(id, host.now());
                 return self.conclude_errands(host, client, report.outcome);
             }
             let is_behind = client.waiting_reports > 0;
@@ -582,7 +588,10 @@ impl<H: Handles> Follower<H> {
         client: &mut Client<H>,
         outcome: BatchOutcome,
     ) -> Result<(), Disconnect> {
-        let has_long_reply = self.flow.borrow_mut().note_report(client.id);
+        let now = host.now();
+        if !matches!(outcome, BatchOutcome::Paused { .. }) {
+            self.flow.borrow_mut().note_report(client.id, now);
+        }
         client.is_spent |= !matches!(
             outcome,
             BatchOutcome::Replies(_) | BatchOutcome::Note(_) | BatchOutcome::Paused { .. }
@@ -604,15 +613,12 @@ impl<H: Handles> Follower<H> {
                     self.unblocked_at.set(Some(host.now()));
                 }
                 replies.iter().try_for_each(|reply| client.pass_on(host, &self.library, reply))?;
-                if has_long_reply {
-                    self.measure_backlog(host, client.id, host.now());
-                }
+                self.measure_backlog(host, client.id, replies.iter().map(|reply| reply.len()).sum(), now);
                 Ok(())
             }
-            BatchOutcome::Paused { is_long } => {
-                let (connection, now) = (client.carrier().expect("it has a batch"), host.now());
-                self.flow.borrow_mut().pause(Paused { client: client.id, connection, is_long });
-                self.measure_backlog(host, client.id, now);
+            BatchOutcome::Paused { size } => {
+                let connection = client.carrier().expect("it has a batch");
+                self.flow.borrow_mut().pause(Paused { client: client.id, connection, size });
                 client.write_early(host, now);
                 Ok(())
             }
