@@ -61,7 +61,10 @@ fn a_gateway_stays_small_while_its_clients_read_long_replies() {
     for io_threads in [None, Some(2)] {
         let (cluster, gateway) = start(|setup| Setup { io_threads, ..setup });
         let [short, long, longest] = [20_000, MB, 10 * MB].map(|length| stored(&cluster, length));
-        pipeline(&gateway, 1, &long, 150);
+        pipeline(&gateway, 1, &long, 100);
+        let mut muted = connect(&gateway);
+        muted.write_all(&[long[0].repeat(60), encode(&["CLIENT", "REPLY", "OFF"])].concat()).unwrap();
+        expect(&muted, &long[1], 60);
         pipeline(&gateway, 15, &longest, 1);
         // The gateway's own reply stands between two bursts.
         let ping = [encode(&["PING"]), b"+PONG\r\n".into()];

@@ -319,6 +319,21 @@ impl<H: Handles> Client<H> {
         }
     }
 
+    /// Gives each command of a burst a placeholder of its own. After `CLIENT REPLY OFF` the server makes none, and long
+    /// replies would pile up here.
+    pub fn separate_bursts(&mut self, host: &mut impl Host<H>) {
+        let mut joined = Vec::new();
+        for slot in self.pipeline.commands().map(|command| &mut command.slot) {
+            match slot {
+                Slot::Joined => joined.push(slot),
+                Slot::Reserved(shared) => joined.drain(..).for_each(|slot| {
+                    *slot = host.reserve_before(shared).map_or(Slot::Joined, Slot::Reserved)
+                }),
+                _ => {}
+            }
+        }
+    }
+
     /// Answers the first command with the leader's reply.
     pub fn pass_on(
         &mut self,
@@ -348,20 +363,10 @@ impl<H: Handles> Client<H> {
     }
 
     /// Gives the client the reply to the command that has just left the pipeline.
-    fn fill(&mut self, host: &mut impl Host<H>, slot: Slot<H>, mut reply: &[u8]) {
-        let placeholder = match &slot {
-            _ if self.joined.len() + reply.len() < MAX_JOINED_BYTES => None,
-            Slot::Reserved(placeholder) => Some(placeholder),
-            Slot::Joined => first_placeholder(&self.pipeline),
-            _ => None,
-        };
-        if let Some(placeholder) = placeholder {
-            if self.joined.is_empty() || host.insert_before(placeholder, &self.joined) {
-                self.joined.clear();
-                let is_long = matches!(slot, Slot::Joined) && reply.len() >= MAX_JOINED_BYTES;
-                if is_long && host.insert_before(placeholder, reply) {
-                    reply = &[];
-                }
+    fn fill(&mut self, host: &mut impl Host<H>, mut slot: Slot<H>, reply: &[u8]) {
+        if self.joined.len() + reply.len() >= MAX_JOINED_BYTES {
+            if let (Slot::Joined, Some(shared)) = (&slot, first_placeholder(&self.pipeline)) {
+                slot = host.reserve_before(shared).map_or(slot, Slot::Reserved);
             }
         }
         slot.fill(host, self.id, &mut self.joined, reply);

@@ -170,6 +170,10 @@ impl<H: Handles> Follower<H> {
             leave_to_busy_server(host, client);
         } else if !follows {
             client.reserve_parked(host);
+            // A client that tracks keys has no bursts, and may send `CLIENT CACHING` before each read.
+            if name.eq_ignore_ascii_case(b"client") && !host.is(Fact::Tracks(client.id)) {
+                client.separate_bursts(host);
+            }
         }
         follows
     }

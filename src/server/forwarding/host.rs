@@ -159,8 +159,8 @@ pub trait Host<H: Handles> {
     fn describe(&self, client: u64) -> Option<Description>;
     /// Reserves the end of the output of a connected client.
     fn reserve(&mut self, client: u64) -> H::Placeholder;
-    /// Puts replies into the output just before the placeholder. Returns `false` if the client takes no further replies.
-    fn insert_before(&mut self, placeholder: &H::Placeholder, replies: &[u8]) -> bool;
+    /// Reserves the place just before a placeholder. Returns `None` if the client takes no further replies.
+    fn reserve_before(&mut self, placeholder: &H::Placeholder) -> Option<H::Placeholder>;
     /// The memory of the client's output that the server has not written, as `client-output-buffer-limit` counts it.
     fn backlog(&self, client: u64) -> usize;
     /// The bytes that the server has written, and that are still in the client's socket.

@@ -92,15 +92,12 @@ pub fn write_up_to(id: u64, first: Option<&Placeholder>) {
     }
 }
 
-/// Moves a block to an empty node, and leaves its former node empty.
-///
 /// # Safety
-/// Both nodes are in the list of a client that no thread uses, and `from` has a block.
-unsafe fn move_block(from: *mut Node, to: *mut Node) {
-    let block = std::mem::replace(&mut (*from).block, null_mut());
-    (*to).block = block;
+/// Node and block are in the list of a client that no thread uses.
+unsafe fn set_block(node: *mut Node, block: *mut StandIn) {
+    (*node).block = block;
     if block.cast::<[usize; 2]>().read() == FULL {
-        (*block).node = to;
+        (*block).node = node;
     }
 }
 
@@ -132,26 +129,26 @@ impl Placeholder {
         !self.stand_in.is_null()
     }
 
-    /// Puts replies just before this placeholder. Returns `false` if the client takes no further replies.
+    /// Reserves the place just before this placeholder. Returns `None` if the client takes no further replies.
     ///
-    /// The server adds nodes only at the end of the list. So the blocks from the placeholder on each move one node back.
-    pub fn insert_before(&self, replies: &[u8]) -> bool {
-        let Some(client) = Client::find(self.client.id()).filter(|_| self.takes_reply()) else {
-            return false;
-        };
-        // SAFETY: the stand-in is in the list of this client, and nothing from there on was written. Between commands each
-        // node has a block.
+    /// The server adds nodes only at the end of the list. So the blocks from this placeholder on each move one node back.
+    pub fn reserve_before(&self) -> Option<Placeholder> {
+        let client = Client::find(self.client.id()).filter(|_| self.takes_reply())?;
+        // SAFETY: both stand-ins are in the list of this client, and nothing from the first one on was written. Between
+        // replies each node has a block.
         client.alone(|| unsafe {
-            let (own, mut empty) = ((*self.stand_in).node, (functions().reserve)(client.pointer()));
-            if empty.is_null() {
-                return false;
+            let new = Placeholder::append(client.id());
+            if !new.takes_reply() {
+                new.client.release();
+                return None;
             }
-            while empty != own {
-                move_block((*empty).previous, empty);
-                empty = (*empty).previous;
+            let (place, mut node) = ((*self.stand_in).node, (*new.stand_in).node);
+            while node != place {
+                set_block(node, (*(*node).previous).block);
+                node = (*node).previous;
             }
-            (functions().fill)(client.pointer(), empty, replies.as_ptr(), replies.len());
-            true
+            set_block(place, new.stand_in);
+            Some(new)
         })
     }
 

@@ -141,9 +141,8 @@ impl Host<Server> for Server {
         self.output.len() - 1
     }
 
-    fn insert_before(&mut self, index: &usize, replies: &[u8]) -> bool {
-        self.output[*index].extend_from_slice(replies);
-        true
+    fn reserve_before(&mut self, index: &usize) -> Option<usize> {
+        Some(*index)
     }
 
     fn backlog(&self, _: u64) -> usize {

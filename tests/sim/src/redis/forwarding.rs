@@ -296,8 +296,8 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         id
     }
 
-    fn insert_before(&mut self, _: &u64, _: &[u8]) -> bool {
-        false
+    fn reserve_before(&mut self, _: &u64) -> Option<u64> {
+        None
     }
 
     fn backlog(&self, _: u64) -> usize {
