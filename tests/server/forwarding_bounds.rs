@@ -118,3 +118,24 @@ fn an_idle_gateway_gives_its_connections_back() {
     wait_for("the connections to close", PATIENCE, || forwarded() == 0);
     assert_eq!(clients[0].run("INCR n").integer(), 1);
 }
+
+/// The long replies still wait at the leader when it closes the connection, and are too long for a receipt.
+#[test]
+fn a_write_behind_long_replies_survives_a_closed_connection() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(|setup| setup);
+    let ([get, reply], mut stream) = (stored(&cluster, MB), connect(&gateway));
+    stream.write_all(&[get.repeat(40), encode(&["INCR", "n"])].concat()).unwrap();
+    expect(&stream, &reply, 1);
+    assert!(cluster.connect(0).run("CLIENT KILL TYPE normal").integer() > 0);
+    expect(&stream, &reply, 39);
+    expect(&stream, b":1\r\n", 1);
+
+    let transaction = [encode(&["MULTI"]), encode(&["SET", "k", "v"]), encode(&["EXEC"])].concat();
+    pipeline(
+        &gateway,
+        4,
+        &[[get, transaction].concat(), [&reply[..], b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n"].concat()],
+        6,
+    );
+}

@@ -8,6 +8,9 @@ use std::sync::{Mutex, MutexGuard};
 /// The replies to one batch are copied up to this size.
 const MAX_BYTES: usize = 4 << 20;
 
+/// After so many bytes of replies, the next write of a batch is sent back and begins a new batch. So its reply fits.
+pub(super) const LONG_BATCH_BYTES: usize = MAX_BYTES / 2;
+
 struct Copy {
     number: u64,
     bytes: Vec<u8>,
@@ -78,6 +81,11 @@ impl Copies {
                 (count, copy.room) = (count - length, copy.room - length);
             }
         }
+    }
+
+    /// The bytes that were copied since the batch began.
+    pub(super) fn length(&self, socket: Socket) -> usize {
+        self.lock().copies.get(&socket).map_or(0, |copy| MAX_BYTES - copy.room)
     }
 
     /// Moves the new bytes to the end of `output`. Returns whether there were any.

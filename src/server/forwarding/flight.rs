@@ -49,8 +49,9 @@ impl Record {
 pub struct Flight {
     /// Present if the batch has a tag.
     pub name: Option<BatchName>,
-    /// The replies that the client has been given.
+    /// The replies that the client has been given, and their length.
     pub answered: usize,
+    pub answered_bytes: usize,
     pub doubt: Option<Doubt>,
     /// A shutdown has ended the wait of its blocking command, which must not be sent again.
     pub is_hung_up: bool,

@@ -66,6 +66,8 @@ pub enum Fact {
     AwaitsLogin(u64),
     /// The server has output for the client that it has not written.
     HasReplies(u64),
+    /// [`Host::backlog`] leaves out long strings until they are written, because the output only refers to them.
+    UndercountsBacklog,
 }
 
 pub enum Effect<'a, H: Handles> {

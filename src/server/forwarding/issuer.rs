@@ -6,7 +6,7 @@
 //! The count comes from the filter, and the replies from the socket. A command that has the one without the other is of
 //! unknown outcome, whatever the reason is.
 
-use super::copies::Copies;
+use super::copies::{Copies, LONG_BATCH_BYTES};
 use super::host::{Effect, Fact, Handles, Host};
 use crate::link::Aside;
 use crate::model::receipts::{Tag, Writer};
@@ -65,6 +65,20 @@ impl Issuer {
             self.begun = self.seen;
             self.active_since.get_or_insert(offset);
         }
+    }
+
+    /// Whether the replies so far leave too little room in the receipt for that of another write.
+    pub fn is_long<H: Handles>(&self, host: &mut impl Host<H>) -> bool {
+        let Some(socket) = self.socket.filter(|_| self.seen > 0) else { return false };
+        let mut written = host.copies().length(socket);
+        let must_flush = self.seen > self.begun && host.is(Fact::UndercountsBacklog);
+        while must_flush && written < LONG_BATCH_BYTES && host.is(Fact::HasReplies(self.client)) {
+            host.carry_out(Effect::Flush(self.client));
+            if std::mem::replace(&mut written, host.copies().length(socket)) == written {
+                break;
+            }
+        }
+        written + host.backlog(self.client) >= LONG_BATCH_BYTES
     }
 
     pub fn park(&mut self) {

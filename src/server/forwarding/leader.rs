@@ -1,6 +1,6 @@
 //! The node that executes: the connections on which other nodes forward commands to this server.
 
-use super::host::{Effect, Handles, Host};
+use super::host::{Effect, Fact, Handles, Host};
 use super::issuer::Issuer;
 use super::transaction::may_write;
 use super::{is_for_scripts, is_wrapped, stream_ids, Word};
@@ -275,6 +275,15 @@ impl Nodes {
         // Redis 7.0 filters it again after a pause of clients. It was counted when it came.
         if is_among(&[b"raft.denied"]) && second().is_some_and(|word| word.eq_ignore_ascii_case(b"exec")) {
             return None;
+        }
+        // Within `MULTI` the server would queue the redirection, so a transaction is sent back at its start.
+        let begins_write = class.writes() || matches!(class, Class::Publish | Class::Transaction);
+        if begins_write
+            && !connection.is_fenced
+            && !host.is(Fact::IsBusy)
+            && !host.is(Fact::IsQueuing(client))
+        {
+            connection.is_fenced = connection.issuer.as_ref().is_some_and(|issuer| issuer.is_long(host));
         }
         self.count(host, client, connection, name, class);
         if !class.is_data()

@@ -146,7 +146,7 @@ impl Host<Server> for Server {
     }
 
     fn backlog(&self, _: u64) -> usize {
-        self.output.iter().map(Vec::len).sum()
+        self.unwritten.len()
     }
 
     fn bytes_in_socket(&self, _: u64) -> usize {

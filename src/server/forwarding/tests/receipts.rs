@@ -370,6 +370,15 @@ fn replies_that_a_broken_connection_has_left_unwritten_are_logged() {
 }
 
 #[test]
+fn a_write_behind_long_replies_is_sent_back() {
+    for name in ["INCR", "MULTI", "PUBLISH"] {
+        let mut server = Server::leading(5, 4);
+        assert!(server.execute("GET", 0, &"x".repeat(copies::LONG_BATCH_BYTES)));
+        assert!(server.execute("GET", 0, "") && !server.execute(name, 0, ""));
+    }
+}
+
+#[test]
 fn a_closing_follows_the_last_receipt_of_its_connection() {
     let mut server = Server::leading(5, 2);
     server.execute("INCR", 20, ":1\r\n");

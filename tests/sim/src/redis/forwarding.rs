@@ -198,6 +198,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             Fact::IsConnected(id) => server.connections.contains_key(&id),
             Fact::Tracks(_)
             | Fact::Caches(_)
+            | Fact::UndercountsBacklog
             | Fact::HasSentinelClients
             | Fact::HasHungUp(_)
             | Fact::AwaitsLogin(_) => false,
