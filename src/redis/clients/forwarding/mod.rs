@@ -143,6 +143,7 @@ impl Host<Real> for Server<'_> {
             Fact::HasHungUp(id) => output::has_hung_up(id),
             Fact::AwaitsLogin(id) => state.awaits_login(id),
             Fact::HasReplies(id) => output::has_replies(id),
+            Fact::UndercountsBacklog => internals::io_jobs::are_found(),
             Fact::MayWatch(id) => state.clients.get(id).watches,
             Fact::IsSuspected(id) => {
                 state.clients.is_suspected(id) || state.transactions.has_unseen_watch.get()
@@ -227,8 +228,8 @@ impl Host<Real> for Server<'_> {
         Placeholder::append(client)
     }
 
-    fn insert_before(&mut self, placeholder: &Placeholder, replies: &[u8]) -> bool {
-        placeholder.insert_before(replies)
+    fn reserve_before(&mut self, placeholder: &Placeholder) -> Option<Placeholder> {
+        placeholder.reserve_before()
     }
 
     fn backlog(&self, client: u64) -> usize {
