@@ -114,6 +114,13 @@ fn only_a_pause_of_clients_excuses_a_receipt_without_a_reply() {
 }
 
 #[test]
+fn only_the_former_release_on_its_own_node_excuses_a_hang() {
+    assert!(is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(0), 0, 30_000)]));
+    assert!(!is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(1), 0, 30_000)]));
+    assert!(!is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(0), 0, 4_900)]));
+}
+
+#[test]
 fn job_that_is_lost_doubled_or_overtaken_is_found() {
     let is_sound = |taken: &[u64], left: &[u64], is_abandoned| {
         let (pushed, in_doubt, taken) = (vec![1, 2, 4], vec![3], taken.to_vec());

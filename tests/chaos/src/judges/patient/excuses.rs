@@ -8,12 +8,15 @@
 //! | a closed connection, or a refusal | its node was down, removed, paused or asleep, ran a slow script, was deposed without a hand-over, or loaded a dataset |
 //! | | it was cut off from the leader, or nobody was served, for `raft.leader-wait-ms`; for a closing outside a transaction, 10 s longer |
 //! | | the password was being changed, or forwarding was turned off |
-//! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts |
+//! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts or cannot continue the transaction |
 //! | a closed connection | clients were paused, and its node says that the log lacks the reply |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
 //! | `-MOVED` for `EXEC` | a leader of the former release has handed over |
+//! | `-NOSCRIPT` | forwarding was turned off |
+//! | the leader's error for a login of a node | its own node runs the former release |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
+//! | neither a reply nor a close | its own node runs the former release |
 
 use std::time::{Duration, Instant};
 
@@ -198,7 +201,11 @@ impl Knowledge<'_> {
             // A plain server does the same.
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
             // The gate of release 0.3.0 can forget a client that it has parked.
-            Mishap::Silence => return mixed,
+            Mishap::Silence => {
+                let is_still_former =
+                    self.held(Circumstance::RunsFormerRelease(incident.node?), until, until);
+                return is_still_former.then_some("its node ran the former release");
+            }
             Mishap::Closed { .. } if held(Circumstance::PauseBegins) && said(Disconnect::NoReply) => {
                 return Some("a pause of clients had postponed its command")
             }
