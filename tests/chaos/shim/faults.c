@@ -4,12 +4,16 @@
  *
  * Only files below CHAOS_LOG, the directory of the log, are touched. The calls are those that the log makes: pwrite
  * (durable by itself on a file that was opened with O_DSYNC), fdatasync, fsync, fallocate. The clocks are that of the time
- * of day and CLOCK_BOOTTIME, which elections and leases go by. Everything else of the process runs as always.
+ * of day and CLOCK_BOOTTIME, which elections and leases go by.
+ *
+ * It also resets single connections on which the process forwards commands, and lets certain arguments of INCRBYFLOAT
+ * end the process. Everything else of the process runs as always.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <netinet/in.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdint.h>
@@ -18,10 +22,13 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/types.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -44,7 +51,11 @@ struct control {
     _Atomic int64_t clock_drift_ppm;
     /* The monotonic time from which the clock drifts. */
     _Atomic int64_t drift_from_us;
+    /* A connection to this port is reset after so many more reads and writes on such connections; 0: none is. */
+    _Atomic uint64_t reset_port;
+    _Atomic int64_t reset_countdown;
     /* What has been done. */
+    _Atomic uint64_t resets;
     _Atomic uint64_t failed_syncs;
     _Atomic uint64_t slow_syncs;
     _Atomic uint64_t hung_syncs;
@@ -188,6 +199,56 @@ int fallocate(int file, int mode, off_t offset, off_t length) {
 
 int fallocate64(int file, int mode, off64_t offset, off64_t length) {
     return reserve(file, mode, offset, length);
+}
+
+/* Only the thread "raft" forwards commands, and it reaches its peers at other ports. */
+static int is_forwarding(int socket) {
+    char thread[16] = "";
+    struct sockaddr_in peer = {0};
+    socklen_t length = sizeof peer;
+    return prctl(PR_GET_NAME, thread) == 0 && strcmp(thread, "raft") == 0 &&
+           getpeername(socket, (struct sockaddr *)&peer, &length) == 0 && peer.sin_family == AF_INET &&
+           ntohs(peer.sin_port) == control->reset_port;
+}
+
+/* Connecting to AF_UNSPEC aborts a TCP connection: unread bytes are dropped, and both sides get ECONNRESET. */
+static void reset_if_due(int socket) {
+    if (!control || control->reset_countdown <= 0 || !is_forwarding(socket) || --control->reset_countdown != 0) return;
+    struct sockaddr nowhere = {.sa_family = AF_UNSPEC};
+    if (connect(socket, &nowhere, sizeof nowhere) == 0) control->resets++;
+}
+
+static ssize_t after_sending(int socket, ssize_t sent) {
+    if (sent > 0) reset_if_due(socket);
+    return sent;
+}
+
+ssize_t send(int socket, const void *bytes, size_t length, int flags) {
+    return after_sending(socket, sendto(socket, bytes, length, flags, NULL, 0));
+}
+
+ssize_t writev(int socket, const struct iovec *parts, int count) {
+    return after_sending(socket, syscall(SYS_writev, socket, parts, count));
+}
+
+ssize_t recv(int socket, void *bytes, size_t length, int flags) {
+    reset_if_due(socket);
+    return recvfrom(socket, bytes, length, flags, NULL, NULL);
+}
+
+static int starts_with(const char *text, const char *prefix) {
+    return strncmp(text, prefix, strlen(prefix)) == 0;
+}
+
+/* The server calls this for the argument of INCRBYFLOAT, in the middle of the command. See judges/poison.rs. */
+long double strtold(const char *restrict text, char **restrict end) {
+    if (starts_with(text, "poison:")) {
+        dprintf(STDOUT_FILENO, "the shim executes %s\n", text);
+        setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
+        if (starts_with(text, "poison:crash")) raise(SIGSEGV);
+        if (starts_with(text, "poison:kill")) raise(SIGKILL);
+    }
+    return ((long double (*)(const char *, char **))dlsym(RTLD_NEXT, "strtold"))(text, end);
 }
 
 static int read_clock(clockid_t clock, struct timespec *time) {

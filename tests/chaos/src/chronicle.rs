@@ -25,6 +25,8 @@ pub enum Circumstance {
     BadDisk,
     PasswordChanges,
     ForwardingIsOff,
+    /// Single forwarding connections are reset.
+    Resets,
     // The rest is from the logs.
     Leads(usize),
     HandedOver(usize),

@@ -21,15 +21,19 @@ impl Effects {
     }
 }
 
+pub const ABANDONED: &str = "abandoned writes that an answered one followed";
 pub const BACKUPS_REBUILT: &str = "datasets rebuilt from backups";
+pub const BURSTS: &str = "bursts that a gateway served within its memory";
 pub const CHANGES_MIRRORED: &str = "mirrors of RAFT.CHANGES that were compared";
 pub const CHANGES_REREAD: &str = "entries of RAFT.CHANGES that were read twice";
+pub const COMPARED: &str = "replies that equal those of a plain server";
 pub const DELETED_USERS: &str = "connections of deleted users that were tried";
 pub const EVICTED: &str = "keys that were evicted";
 pub const FLIPPED_IN_LOG: &str = "bytes flipped in logs";
 pub const FLIPPED_IN_SNAPSHOT: &str = "bytes flipped in snapshots";
 pub const FORWARDED: &str = "commands that followers forwarded";
 pub const FULL_ROLLBACKS: &str = "rollbacks by a reload";
+pub const IDLE_CLUSTERS: &str = "idle clusters that closed all forwarding connections";
 pub const JOINED_BY_SEEDS: &str = "nodes that joined by their seeds";
 pub const OVERDUE: &str = "overdue requests that got their reply or a close";
 pub const PARTIAL_ROLLBACKS: &str = "rollbacks of single keys";
@@ -38,9 +42,11 @@ pub const PATIENT_CHANGES: &str = "changes of leader that patient connections li
 pub const PATIENT_JOBS: &str = "jobs that patient clients took";
 pub const PATIENT_OPERATIONS: &str = "commands of patient clients that were answered";
 pub const PAUSES: &str = "pauses of clients";
+pub const POISONED: &str = "servers that a command ended";
 pub const READ_ON_REPLICA: &str = "elements read on an external replica";
 pub const RECOVERED: &str = "replies that came from the log";
 pub const REPLACED: &str = "wiped nodes that replaced themselves";
+pub const RESETS: &str = "forwarding connections that were reset";
 pub const RESTORES: &str = "restores of some keys";
 pub const REVOKED_LOGINS: &str = "revoked logins that a node accepted and ended";
 pub const ROLLBACKS_COMPARED: &str = "rollbacks after which the datasets were compared at once";

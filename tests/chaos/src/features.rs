@@ -22,6 +22,8 @@ pub enum Feature {
     NonVoters,
     /// All nodes have the same `raft.backup-dir`.
     SharedBackupDir,
+    /// The gateway has I/O threads.
+    GatewayThreads,
 }
 
 pub type Features = BTreeSet<Feature>;
@@ -37,7 +39,7 @@ pub const SHIPPED: [Feature; 6] = [
 ];
 
 /// The other features, each with the seeds in a thousand that turn it on.
-const OTHERS: [(Feature, u64); 8] = [
+const OTHERS: [(Feature, u64); 9] = [
     (Feature::Maxmemory, 350),
     (Feature::Forwarding, 500),
     (Feature::Leases, 330),
@@ -46,6 +48,7 @@ const OTHERS: [(Feature, u64); 8] = [
     (Feature::Priority, 250),
     (Feature::NonVoters, 250),
     (Feature::SharedBackupDir, 300),
+    (Feature::GatewayThreads, 500),
 ];
 
 /// So many seeds in a thousand keep all shipped features.
@@ -64,6 +67,9 @@ pub fn draw(random: &mut Random) -> Features {
     features.extend(OTHERS.into_iter().filter(|(_, per_mille)| random.chance(*per_mille)).map(|it| it.0));
     if !features.contains(&Feature::Backups) {
         features.remove(&Feature::SharedBackupDir);
+    }
+    if !features.contains(&Feature::Forwarding) {
+        features.remove(&Feature::GatewayThreads);
     }
     features
 }

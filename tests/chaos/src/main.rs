@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Parser;
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::fleet::{former_module, has_io_threads};
-use redisraft_chaos::plan::{FormerRelease, Plan, Scale};
+use redisraft_chaos::plan::{FormerRelease, Plan, Scale, KINDS};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
 
@@ -35,6 +35,12 @@ struct Arguments {
     /// Let nodes forward, and so judge patient clients, whatever the seed draws.
     #[arg(long)]
     forwarding: bool,
+    /// A control, which must fail: clients send their unanswered commands again after a disconnection.
+    #[arg(long)]
+    retry_blindly: bool,
+    /// Leave out the faults of all other kinds, to narrow a failure down.
+    #[arg(long, value_delimiter = ',', value_parser = KINDS, value_name = "KINDS")]
+    only: Vec<String>,
     /// Whether nodes run the release whose module FORMER_MODULE names.
     #[arg(long, value_enum, default_value_t)]
     former_release: FormerRelease,
@@ -81,8 +87,14 @@ fn main() -> ExitCode {
     for seed in arguments.seed.or(arguments.first).unwrap_or(clock).. {
         let mut plan = Plan::draw(seed, &scale);
         plan.features.extend(arguments.tls.then_some(Feature::Tls));
-        plan.features.extend(arguments.forwarding.then_some(Feature::Forwarding));
+        if arguments.forwarding {
+            plan.turn_on_forwarding(&scale);
+        }
+        plan.retries_blindly = arguments.retry_blindly;
         plan.set_former_release(arguments.former_release);
+        for events in plan.rounds.iter_mut().filter(|_| !arguments.only.is_empty()) {
+            events.retain(|event| arguments.only.iter().any(|kind| kind == event.fault.kind()));
+        }
         // The second half of a long run passes over seeds until it has had everything.
         if duration >= LONG
             && (duration / 2..duration).contains(&started.elapsed())

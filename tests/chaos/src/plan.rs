@@ -99,6 +99,24 @@ pub enum Scope {
     All(&'static str),
 }
 
+/// How a command ends the server that executes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Poison {
+    /// A script writes, so that nobody can kill it, and never returns.
+    EndlessScript,
+    /// SIGSEGV.
+    Crash,
+    /// SIGKILL, as when the machine runs out of memory.
+    SilentDeath,
+}
+
+/// The server that a client is connected to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Via {
+    Gateway,
+    Node(Target),
+}
+
 /// What sets one node apart from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
@@ -160,10 +178,14 @@ pub enum Fault {
     ChangeSetting,
     /// The node is stopped, and starts with the module of the former release, or with the present one again.
     SwitchRelease(Target),
+    /// Single connections from the gateway and the followers to the leader are reset, again and again.
+    Resets,
+    /// A client sends a command that ends a server. It needs a sound cluster, so it is the first fault of its round.
+    Poison(Poison, Via),
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 32] = [
+pub const KINDS: [&str; 36] = [
     "kill",
     "kill several",
     "pause",
@@ -196,10 +218,18 @@ pub const KINDS: [&str; 32] = [
     "password",
     "setting",
     OTHER_RELEASE,
+    "reset",
+    "endless script",
+    "crashing command",
+    "killing command",
 ];
 pub const OTHER_RELEASE: &str = "other release";
 /// The kinds from here on have a schedule of their own, so that they overlap with the others.
 const SECOND_SCHEDULE: usize = 20;
+/// The kinds from here on need forwarding.
+const OF_FORWARDING: usize = 32;
+/// In a plan with an endless script. The default would make each take ten seconds.
+pub const STALL_LIMIT: (&str, u64) = ("raft.main-stall-limit", 3_000);
 
 impl Fault {
     /// One of [`KINDS`].
@@ -237,6 +267,10 @@ impl Fault {
             Fault::ChangePassword => "password",
             Fault::ChangeSetting => "setting",
             Fault::SwitchRelease(_) => OTHER_RELEASE,
+            Fault::Resets => "reset",
+            Fault::Poison(Poison::EndlessScript, _) => "endless script",
+            Fault::Poison(Poison::Crash, _) => "crashing command",
+            Fault::Poison(Poison::SilentDeath, _) => "killing command",
         }
     }
 
@@ -245,6 +279,7 @@ impl Fault {
             true => Target::Leader,
             false => Target::Follower(random.index(nodes)),
         };
+        let via = if target == Target::Leader { Via::Gateway } else { Via::Node(target) };
         match kind {
             "kill" => Fault::Kill(target),
             "kill several" => Fault::KillSeveral(random.between(2, nodes as u64) as usize),
@@ -301,6 +336,10 @@ impl Fault {
             "password" => Fault::ChangePassword,
             "setting" => Fault::ChangeSetting,
             OTHER_RELEASE => Fault::SwitchRelease(target),
+            "reset" => Fault::Resets,
+            "endless script" => Fault::Poison(Poison::EndlessScript, via),
+            "crashing command" => Fault::Poison(Poison::Crash, via),
+            "killing command" => Fault::Poison(Poison::SilentDeath, via),
             other => unreachable!("{other} is not one of KINDS"),
         }
     }
@@ -352,6 +391,10 @@ pub struct Plan {
     pub waits_for_faults: bool,
     /// The last node of the former release is not upgraded.
     pub stays_mixed: bool,
+    /// The run ends with a burst at the gateway, and waits until the idle connections are closed.
+    pub judges_resources: bool,
+    /// A control, which must fail: twins send their unanswered commands again after a disconnection.
+    pub retries_blindly: bool,
     pub rounds: Vec<Vec<Event>>,
 }
 
@@ -384,9 +427,11 @@ impl Plan {
             backup_interval: random.pick::<&str>(&["5s", "20s", "1d"]),
             waits_for_faults: false,
             stays_mixed: false,
+            judges_resources: true,
+            retries_blindly: false,
             rounds: vec![Vec::new(); scale.rounds],
         };
-        let (first, second) = KINDS.split_at(SECOND_SCHEDULE);
+        let (first, second) = KINDS[..OF_FORWARDING].split_at(SECOND_SCHEDULE);
         let is_shared = plan.has(Feature::SharedConfig);
         for (kinds, periods_ms) in [(first, &[800, 1_500, 3_000][..]), (second, &[1_200, 2_500])] {
             let possible =
@@ -400,7 +445,35 @@ impl Plan {
                 events.sort_by_key(|event| event.at_ms);
             }
         }
+        if plan.has(Feature::Forwarding) {
+            plan.draw_faults_of_forwarding(scale);
+        }
         plan
+    }
+
+    pub fn turn_on_forwarding(&mut self, scale: &Scale) {
+        if self.features.insert(Feature::Forwarding) {
+            self.draw_faults_of_forwarding(scale);
+        }
+    }
+
+    fn draw_faults_of_forwarding(&mut self, scale: &Scale) {
+        let random = &mut Random::new(self.seed, 7);
+        let (resets, poisons) = KINDS[OF_FORWARDING..].split_at(1);
+        let (has_resets, has_poison) = (random.chance(600), random.chance(600));
+        for events in &mut self.rounds {
+            if has_resets {
+                events.extend(round(resets, &[3_000, 6_000], self.nodes, scale, random));
+            }
+            if has_poison {
+                let fault = Fault::draw(random.pick::<&str>(poisons), self.nodes, random);
+                events.insert(0, Event { at_ms: FIRST_FAULT_MS, lasts_ms: 0, fault });
+            }
+            events.sort_by_key(|event| event.at_ms);
+        }
+        if self.kinds().contains(&"endless script") {
+            self.tuning.push(STALL_LIMIT);
+        }
     }
 
     pub fn set_former_release(&mut self, choice: FormerRelease) {
@@ -455,6 +528,8 @@ impl Plan {
 
 /// The paces of all clients together. They leave most of a core to the servers, and to whatever runs beside them.
 const TASKS_PER_SECOND: [u64; 3] = [150, 300, 600];
+/// The clients of a round have connected by then.
+const FIRST_FAULT_MS: u64 = 500;
 /// New nodes in one round; each is a process more on the machine.
 const MAX_JOINS_PER_ROUND: usize = 2;
 
@@ -462,7 +537,7 @@ fn round(kinds: &[&str], periods_ms: &[u64], nodes: usize, scale: &Scale, random
     let period_ms = *random.pick(periods_ms);
     let mut events = Vec::new();
     let mut joins = 0;
-    let mut at_ms = 500;
+    let mut at_ms = FIRST_FAULT_MS;
     while at_ms < scale.round_ms {
         let kind = *random.pick(kinds);
         let fault = Fault::draw(kind, nodes, random);

@@ -17,16 +17,17 @@ use crate::effects::{
 };
 use crate::features::Feature;
 use crate::fleet::Fleet;
+use crate::judges::impatient::Impatients;
 use crate::judges::observer::Observer;
 use crate::judges::patient::Patients;
 use crate::judges::replica::Replica;
-use crate::judges::{backups, changes, logins, logs, silence, warden};
+use crate::judges::{backups, changes, logins, logs, resources, silence, warden};
 use crate::nemesis::{Nemesis, NewClient};
 use crate::plan::{Event, Plan};
 use crate::record::Record;
 use crate::session::Session;
 use crate::summary::Summary;
-use crate::threads::{lock, Worker};
+use crate::threads::{lock, within, Worker};
 use crate::violation::{setup_failed, Result, Violation};
 use crate::workload::{Kind, Workload};
 use cluster::{is_native, PATIENCE};
@@ -143,12 +144,15 @@ impl Run<'_> {
         let result =
             rounds.try_for_each(|(number, events)| self.round(number, events, &mut nemesis, &copies));
         let result = result.and_then(|()| self.judge_backups(nemesis.fleet));
+        drop(copies);
+        observer.stop_looking();
+        let result = result.and_then(|()| self.judge_resources(&nemesis));
         nemesis.fleet.effects.add(RECOVERED, nemesis.fleet.recovered_at_gateway().unwrap_or(0));
         // It goes with the directory, unless the run fails.
         let _ = fs::write(nemesis.fleet.directory().join("chronicle.txt"), nemesis.chronicle.to_string());
         summary.add_run(self.plan, &lock(self.record), &nemesis, &observer.view());
         result?;
-        drop((observer, copies));
+        drop(observer);
         fleet.kill_all();
         let flipped = fleet.effects.counts().get(FLIPPED_IN_LOG).copied().unwrap_or(0);
         logs::compare(&fleet.present().into_iter().map(|node| fleet.log(node)).collect::<Vec<_>>(), flipped)
@@ -159,6 +163,15 @@ impl Run<'_> {
             fleet.effects.add(BACKUPS_REBUILT, backups::judge(fleet, self.bound)?);
         }
         Ok(())
+    }
+
+    fn judge_resources(&self, nemesis: &Nemesis) -> Result<()> {
+        let is_due = self.plan.judges_resources && !nemesis.notes.stops_forwarding.load(Ordering::Relaxed);
+        let Some(gateway) = nemesis.fleet.gateway.as_ref().filter(|_| is_due) else { return Ok(()) };
+        resources::judge(nemesis.fleet, gateway, self.bound)?;
+        // The burst has written, and the logs are compared next.
+        let converged = within(self.bound, || nemesis.fleet.has_converged().then_some(()));
+        converged.ok_or_else(|| nemesis.fleet.not_alive("agreement of all nodes", self.bound))
     }
 
     fn round(
@@ -177,8 +190,9 @@ impl Run<'_> {
             self.plan.has(Feature::SharedConfig).then(|| warden::start(roster.clone(), random(500), number));
         let intruder = logins::start(roster.clone());
         let mut patients = Patients::start(nemesis.fleet, number);
+        let impatients = Impatients::start(nemesis.fleet, number);
         lock(self.record).start_listening();
-        let played = nemesis.play(events, &|| crowd.is_over());
+        let played = nemesis.play(events, &|| crowd.is_over() || patients.has_twin_ended());
         let served = played.and_then(|()| self.serve(nemesis, &crowd));
         // What a client has met explains more than that the cluster does not serve.
         let (met, users) = (crowd.stop(), warden.map(Worker::stop));
@@ -190,6 +204,7 @@ impl Run<'_> {
         // A client that has waited in vain is in the testimony.
         dismissed.or_else(|it| if matches!(it, Violation::NotAlive { .. }) { Ok(()) } else { Err(it) })?;
         nemesis.finish_errands()?;
+        impatients.judge(nemesis.fleet, self.bound)?;
         nemesis.restore_all()?;
         cache.stop();
         self.audit(nemesis.fleet)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redisraft::link::ONLY_FOR_NODES;
-use redisraft::model::errors::NO_LEADER;
+use redisraft::model::errors::{LOST_LEADERS, NO_LEADER, STOPPED_LEADER};
 use redisraft_sim::random::Random;
 
 use crate::roster::Roster;
@@ -131,7 +131,7 @@ impl Session {
 
 /// Errors that say: certainly not executed, not here or not now.
 pub fn is_refusal(reply: &Value) -> bool {
-    const REFUSALS: [&str; 9] = [
+    const REFUSALS: [&str; 11] = [
         "MOVED ",
         "CLUSTERDOWN",
         "LOADING",
@@ -141,6 +141,8 @@ pub fn is_refusal(reply: &Value) -> bool {
         "EXECABORT",
         "NOAUTH", // the cluster has just got its first password
         "MISCONF No majority",
+        STOPPED_LEADER,
+        LOST_LEADERS,
     ];
     REFUSALS.iter().any(|prefix| reply.is_error(prefix))
 }

@@ -1,4 +1,4 @@
-//! The shim that makes one process's disk and clock fail: built from `shim/faults.c`, steered through a file.
+//! The shim that makes one process's disk, clock and connections fail: built from `shim/faults.c`, steered through a file.
 //!
 //! On Valkey it works only if the module's path contains `redisraft`.
 
@@ -53,6 +53,7 @@ pub enum Write {
 /// How often the shim has done something.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Done {
+    pub resets: u64,
     pub failed_syncs: u64,
     pub slow_syncs: u64,
     pub hung_syncs: u64,
@@ -79,6 +80,9 @@ enum Field {
     ClockOffsetUs,
     ClockDriftPpm,
     DriftFromUs,
+    ResetPort,
+    ResetCountdown,
+    Resets,
     FailedSyncs,
     SlowSyncs,
     HungSyncs,
@@ -183,8 +187,19 @@ impl Control {
         self.set_steady_clock(0, 0);
     }
 
+    /// One forwarding connection to `port` is reset, at the last of so many further reads and writes.
+    pub fn order_reset(&self, port: u16, calls: u64) {
+        self.put(Field::ResetPort, port.into());
+        self.put(Field::ResetCountdown, calls as i64);
+    }
+
+    pub fn cancel_reset(&self) {
+        self.put(Field::ResetCountdown, 0);
+    }
+
     pub fn done(&self) -> Done {
         Done {
+            resets: self.get(Field::Resets),
             failed_syncs: self.get(Field::FailedSyncs),
             slow_syncs: self.get(Field::SlowSyncs),
             hung_syncs: self.get(Field::HungSyncs),

@@ -14,6 +14,7 @@ use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
 use crate::plan::{FormerRelease, Plan, KINDS, OTHER_RELEASE};
 use crate::record::Record;
+use crate::shim::Control;
 use crate::violation::{Result, Violation};
 
 #[derive(Default)]
@@ -63,7 +64,7 @@ const OPERATIONS: [&str; 12] = [
 ];
 
 /// What must have come of a long run, each with the kind of fault or the feature that brings it about.
-const EFFECTS: [(&str, &str); 45] = [
+const EFFECTS: [(&str, &str); 51] = [
     ("connections torn at a byte", "tear"),
     ("connections cut", "partition"),
     ("messages held back", "partition"),
@@ -109,6 +110,22 @@ const EFFECTS: [(&str, &str); 45] = [
     (effects::PATIENT_JOBS, "Forwarding"),
     (effects::PATIENT_CHANGES, "Forwarding"),
     (effects::RECOVERED, "Forwarding"),
+    (effects::COMPARED, "Forwarding"),
+    (effects::ABANDONED, "Forwarding"),
+    (effects::BURSTS, "Forwarding"),
+    (effects::IDLE_CLUSTERS, "Forwarding"),
+    (effects::RESETS, "reset"),
+    (effects::POISONED, "crashing command"),
+];
+
+/// The effects and kinds of faults that a member of the former release prevents.
+const NEVER_IF_MIXED: [&str; 6] = [
+    effects::RECOVERED,
+    effects::IDLE_CLUSTERS,
+    effects::POISONED,
+    "endless script",
+    "crashing command",
+    "killing command",
 ];
 
 impl Summary {
@@ -138,8 +155,9 @@ impl Summary {
         ] {
             *self.effects.entry(name).or_default() += count;
         }
-        for done in nemesis.fleet.nodes.iter().map(|node| node.control.done()) {
+        for done in nemesis.fleet.controls().map(Control::done) {
             for (name, count) in [
+                (effects::RESETS, done.resets),
                 ("syncs that failed", done.failed_syncs),
                 ("syncs that were slow", done.slow_syncs),
                 ("syncs that hung", done.hung_syncs),
@@ -179,14 +197,17 @@ impl Summary {
         let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || may_mix).map(|kind| (kind, kind));
         let effects = EFFECTS
             .into_iter()
-            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause))
-            // A member of release 0.3.0 prevents receipts.
-            .filter(|(name, _)| *name != effects::RECOVERED || self.former_release != FormerRelease::Always);
+            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause));
         let operations =
             OPERATIONS.into_iter().filter(|it| !self.answered.contains_key(it)).map(|it| (it, "kill"));
         let features = features::all().filter(|it| self.seeds_with(&[*it]) == 0).map(|it| format!("{it:?}"));
-        let named =
-            kinds.chain(effects).chain(operations).map(|(name, cause)| (name.to_owned(), cause.to_owned()));
+        let named = kinds
+            .chain(effects)
+            .chain(operations)
+            .filter(|(name, _)| {
+                self.former_release != FormerRelease::Always || !NEVER_IF_MIXED.contains(name)
+            })
+            .map(|(name, cause)| (name.to_owned(), cause.to_owned()));
         named.chain(features.map(|name| (name.clone(), name))).collect()
     }
 
@@ -203,15 +224,16 @@ impl Summary {
     pub fn counts(&self, failures: usize) -> String {
         format!(
             "{} seeds, {failures} failed, {} faults of {} of {} kinds, {} changes of leader, {} operations answered, \
-             {} of patient clients, {} replies from the log",
+             {} of patient clients, {} compared with a plain server, {} replies from the log",
             self.seeds.len(),
             self.done.values().sum::<u64>(),
             self.done.len(),
             KINDS.len(),
             self.leader_changes,
             self.answers(),
-self.effect(effects::PATIENT_OPERATIONS),
-self.effect(effects::RECOVERED)
+            self.effect(effects::PATIENT_OPERATIONS),
+            self.effect(effects::COMPARED),
+            self.effect(effects::RECOVERED)
         )
     }
 

@@ -40,8 +40,12 @@ impl<T: Send + 'static> Worker<T> {
         Worker { stop, thread: Some(thread) }
     }
 
-    pub fn stop(mut self) -> T {
+    pub fn ask_to_stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
+    }
+
+    pub fn stop(mut self) -> T {
+        self.ask_to_stop();
         self.thread.take().expect("it is stopped once").join().expect("a worker has panicked")
     }
 }

@@ -54,6 +54,14 @@ pub enum Violation {
     Unexcused { count: usize, first: String },
     #[error("the queue {key} of patient clients: {what}")]
     Jobs { key: String, what: String },
+    #[error("the impatient client of {place} with the list {key}: {what}")]
+    Impatient { place: String, key: String, what: String },
+    #[error("one command has ended {count} servers, and may cost {allowed}: {command}")]
+    Spread { command: String, count: usize, allowed: usize },
+    #[error("the gateway has used {bytes} bytes of memory, and must stay below {limit}")]
+    GatewayMemory { bytes: u64, limit: u64 },
+    #[error("node {node} still has {count} connections long after the last client, such as: {first}")]
+    IdleConnections { node: usize, count: usize, first: String },
     #[error("the run proves nothing: {0}")]
     Vacuous(String),
 }

@@ -9,7 +9,7 @@ use cluster::{require, seconds, serial};
 use redisraft_chaos::effects;
 use redisraft_chaos::features::{self, Feature};
 use redisraft_chaos::fleet::former_module;
-use redisraft_chaos::plan::{Event, Fault, Plan, Scale, Scope, Stored, Target};
+use redisraft_chaos::plan::{Event, Fault, Plan, Poison, Scale, Scope, Stored, Target, Via, STALL_LIMIT};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
 
@@ -31,6 +31,8 @@ fn written(seed: u64, nodes: usize, others: &[Feature], rounds: &[&[(u64, u64, F
         backup_interval: "1d",
         waits_for_faults: true,
         stays_mixed: false,
+        judges_resources: false,
+        retries_blindly: false,
         rounds: rounds.iter().map(|events| events.iter().map(event).collect()).collect(),
     }
 }
@@ -91,10 +93,26 @@ fn evicting_cluster_survives_restores_damage_and_the_former_release() {
     play(&plan, &effects);
 }
 
+#[test]
+fn gateway_with_threads_survives_resets_and_commands_that_end_a_server() {
+    let rounds: [&[_]; 2] = [
+        &[(500, 0, Fault::Poison(Poison::Crash, Via::Node(FOLLOWER))), (1_000, 1_500, Fault::Resets)],
+        &[(500, 0, Fault::Poison(Poison::EndlessScript, Via::Gateway))],
+    ];
+    let mut plan = written(3, 3, &[Feature::Forwarding, Feature::GatewayThreads], &rounds);
+    plan.tuning.push(STALL_LIMIT);
+    plan.judges_resources = true;
+    play(&plan, &[effects::COMPARED, effects::POISONED, effects::BURSTS, effects::IDLE_CLUSTERS]);
+}
+
 /// The faults of a seed, on the shipped features and these others.
 fn drawn(seed: u64, nodes: usize, round_ms: u64, others: &[Feature]) -> Plan {
     let plan = Plan::draw(seed, &Scale { nodes: Some(nodes), rounds: 1, round_ms, clients: 6 });
-    Plan { features: features::SHIPPED.iter().chain(others).copied().collect(), ..plan }
+    Plan {
+        features: features::SHIPPED.iter().chain(others).copied().collect(),
+        judges_resources: false,
+        ..plan
+    }
 }
 
 #[test]

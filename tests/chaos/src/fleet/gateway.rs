@@ -1,12 +1,13 @@
-//! The gateway of a run with forwarding. No fault hits it.
+//! The gateway of a run with forwarding. No fault hits its process, but its connections are reset.
 
 use std::time::Duration;
 
 use super::config::FIRST_PASSWORD;
 use super::{Fleet, INFO_PATIENCE};
 use crate::features::Feature;
+use crate::shim::Control;
 use crate::threads::within;
-use crate::violation::{Result, Violation};
+use crate::violation::{setup_failed, Result, Violation};
 use cluster::{parse_info, Server, Setup};
 
 /// Its user at the members, whose password never changes. Release 0.3.0 does not know `+raft.tap`.
@@ -26,6 +27,14 @@ impl Fleet {
             setup.arguments.extend(tls.arguments.clone());
             setup = setup.module_argument("tls-enabled=yes");
         }
+        if self.has(Feature::GatewayThreads) {
+            // `Setup::io_threads` would make Valkey's threads spin, and take a core from the nodes.
+            setup = setup.server_arguments("--io-threads 2 --io-threads-do-reads yes");
+        }
+        let control = Control::create(&self.directory.join("control-gateway"));
+        let control = control.map_err(setup_failed("the control file of the gateway"))?;
+        setup.environment = self.shim_environment(&control, &self.directory);
+        self.gateway_control = Some(control);
         let port = setup.port;
         self.gateway = Some(Server::spawn(setup));
         let health = || self.roster.ask(port, "RAFT.HEALTH", INFO_PATIENCE);

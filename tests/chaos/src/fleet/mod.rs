@@ -3,6 +3,7 @@
 mod config;
 mod gateway;
 mod members;
+mod place;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use crate::violation::{setup_failed, Result, Violation};
 use cluster::{free_port, module_library, parse_info, peer_port, Info, Proxy, Server, Setup, Value};
 
 use config::FIRST_PASSWORD;
+pub use place::Place;
 
 /// The directory of a node's log, in that of its server.
 const LOG: &str = "raftlog";
@@ -99,6 +101,7 @@ pub struct Fleet {
     pub proxy: Proxy,
     pub nodes: Vec<Node>,
     pub gateway: Option<Server>,
+    gateway_control: Option<Control>,
     pub roster: Roster,
     pub effects: Effects,
     /// What patient clients have seen, by the bound that allows it.
@@ -128,6 +131,7 @@ impl Fleet {
             nodes: Vec::new(),
             roster: Roster::new(tls, plan.has(Feature::Seeds)),
             gateway: None,
+            gateway_control: None,
             effects: Effects::default(),
             excused_closings: Effects::default(),
             excused_errors: Effects::default(),
@@ -159,18 +163,13 @@ impl Fleet {
         let ports = Ports { front: self.proxy.front(peer_port(self.port(number))), replication: free_port() };
         let joins_with = self.roster.password();
         let file = self.install(number, ports, &module_library(), joins_with.as_deref())?;
-        let variable = |name: &str, path: &Path| (name.to_owned(), path.display().to_string());
         let mut arguments = vec![file.display().to_string()];
         arguments.extend(self.roster.tls.iter().flat_map(|tls| tls.arguments.clone()));
         let setup = Setup {
             port: self.port(number),
             arguments,
             module: None, // the file loads it
-            environment: vec![
-                variable("LD_PRELOAD", &self.shim),
-                variable("CHAOS_CONTROL", control.path()),
-                variable("CHAOS_LOG", &self.log(number)),
-            ],
+            environment: self.shim_environment(&control, &self.log(number)),
             ..Setup::with_module()
         };
         self.nodes.push(Node {
@@ -192,6 +191,21 @@ impl Fleet {
             gone: false,
         });
         Ok(number)
+    }
+
+    fn shim_environment(&self, control: &Control, log: &Path) -> Vec<(String, String)> {
+        let paths = [("LD_PRELOAD", &*self.shim), ("CHAOS_CONTROL", control.path()), ("CHAOS_LOG", log)];
+        paths.map(|(name, path)| (name.to_owned(), path.display().to_string())).into()
+    }
+
+    /// Those of the nodes by their numbers, and last that of the gateway.
+    pub fn controls(&self) -> impl Iterator<Item = &Control> {
+        self.nodes.iter().map(|node| &node.control).chain(&self.gateway_control)
+    }
+
+    /// Whether a present node runs the former release.
+    pub fn is_mixed(&self) -> bool {
+        self.present().into_iter().any(|node| self.roster.runs_former_release(self.port(node)))
     }
 
     /// Makes the directories of a node and writes its configuration. Returns the path of its `redis.conf`.

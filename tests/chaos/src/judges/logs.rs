@@ -5,19 +5,26 @@
 
 use std::path::Path;
 
+use super::poison::announces_crash;
 use crate::fleet::Fleet;
 use crate::violation::{Result, Violation};
 use cluster::damage::raftlog_tool;
 
 /// # Errors
-/// When a server has printed the report of a crash, also one that was started again since.
+/// When a server has printed the report of a crash, also one that was started again since. A command that was sent to
+/// crash it explains one report of that process.
 pub fn find_crashes(fleet: &Fleet) -> Result<()> {
     const CRASHES: [&str; 3] = ["panicked at", "BUG REPORT START", "ASSERTION FAILED"];
     // The gateway counts as the last node.
     let servers = fleet.nodes.iter().map(|node| &node.server).chain(&fleet.gateway);
     for (node, text) in servers.map(cluster::Server::log_text).enumerate() {
-        if let Some(line) = text.lines().find(|line| CRASHES.iter().any(|mark| line.contains(mark))) {
-            return Err(Violation::Crash { node, line: line.to_owned() });
+        let mut is_expected = false;
+        for line in text.lines() {
+            is_expected = announces_crash(line) || is_expected && !line.contains(" is starting ");
+            let is_explained = line.contains("BUG REPORT START") && std::mem::take(&mut is_expected);
+            if !is_explained && CRASHES.iter().any(|mark| line.contains(mark)) {
+                return Err(Violation::Crash { node, line: line.to_owned() });
+            }
         }
     }
     Ok(())

@@ -4,11 +4,14 @@
 
 pub mod backups;
 pub mod changes;
+pub mod impatient;
 pub mod logins;
 pub mod logs;
 pub mod observer;
 pub mod patient;
+pub mod poison;
 pub mod replica;
+pub mod resources;
 pub mod restore;
 pub mod settings;
 pub mod silence;

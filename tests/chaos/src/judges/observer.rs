@@ -96,7 +96,7 @@ impl View {
 /// The threads that look and compare, until it is dropped.
 pub struct Observer {
     view: Arc<Mutex<View>>,
-    _workers: [Worker<()>; 2],
+    workers: [Worker<()>; 2],
 }
 
 impl Observer {
@@ -124,7 +124,12 @@ impl Observer {
                 std::thread::sleep(PERIOD);
             }
         });
-        Observer { view, _workers: [looking, comparing] }
+        Observer { view, workers: [looking, comparing] }
+    }
+
+    /// The view stays as it is, and no more connections are made.
+    pub fn stop_looking(&self) {
+        self.workers.iter().for_each(Worker::ask_to_stop);
     }
 
     pub fn view(&self) -> MutexGuard<'_, View> {

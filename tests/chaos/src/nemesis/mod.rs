@@ -4,6 +4,7 @@
 //! |---|---|
 //! | processes | `kill -9`, SIGSTOP, shutdowns, slow scripts, `CLIENT PAUSE`, `DEBUG SLEEP`, `RELOAD` and `LOADAOF`, a cut local link |
 //! | the network | a proxy between the peers cuts, stalls, delays, tears and flaps links |
+//! | forwarding | the shim resets single connections to the leader; a client sends an endless script, or a command that crashes or kills its server |
 //! | disks and clocks | the shim makes syncs and writes fail or hang, fills the disk and moves the clocks |
 //! | stored data | a wiped disk, or a flipped bit in a segment, an index file, META or a snapshot; on a minority of the voters in each round |
 //! | operators | transfers, joins, removals, snapshots, rotations of the secret, changes of passwords, users and shared settings, and `RAFT.RESTORE`. One of all keys waits until only the cache writes |
@@ -13,6 +14,7 @@
 //! operator. It also replaces a node that refuses to start with its damaged snapshot.
 
 pub mod damage;
+mod forwarding;
 mod notes;
 mod operator;
 
@@ -61,6 +63,7 @@ enum Undo {
     Flap { pairs: Pairs, fault: cluster::Fault, next: Instant, cut: bool },
     Disk(usize),
     Clock(usize),
+    Resets,
 }
 
 struct Active {
@@ -126,7 +129,7 @@ impl<'a> Nemesis<'a> {
     /// # Errors
     /// When a server ends by itself or two lead in one term.
     pub fn play(&mut self, events: &[Event], is_over: &dyn Fn() -> bool) -> Result<()> {
-        let started = Instant::now();
+        let mut started = Instant::now();
         let mut events = events.iter().peekable();
         while (events.peek().is_some() || !self.active.is_empty()) && !is_over() {
             if let Some(event) =
@@ -134,6 +137,10 @@ impl<'a> Nemesis<'a> {
             {
                 if let Some(undo) = self.begin(&event.fault)? {
                     *self.done.entry(event.fault.kind()).or_default() += 1;
+                    if matches!(event.fault, Fault::Poison(..)) {
+                        // The later faults keep their distances.
+                        started = Instant::now() - Duration::from_millis(event.at_ms);
+                    }
                     let until = Instant::now() + Duration::from_millis(event.lasts_ms);
                     let cuts = matches!(event.fault, Fault::Partition(..) | Fault::Tear(_));
                     self.active.push(Active { until, undo, cuts });
@@ -172,6 +179,9 @@ impl<'a> Nemesis<'a> {
                     }
                 }
             }
+        }
+        if self.resets_connections() {
+            self.steer_resets();
         }
         self.replace_removed()?;
         self.observer.check()?;
@@ -451,12 +461,15 @@ impl<'a> Nemesis<'a> {
             }
             Fault::ChangeSetting => self.operate(Operator::change_setting),
             Fault::SwitchRelease(target) => self.switch_release(target),
+            Fault::Resets => self.fleet.gateway.is_some().then_some(Undo::Resets),
+            Fault::Poison(poison, via) => self.poison(poison, via)?,
         })
     }
 
     fn undo(&mut self, undo: Undo) -> Result<()> {
         match undo {
             Undo::Nothing => {}
+            Undo::Resets => self.steer_resets(),
             Undo::Start(node) => self.release(node)?,
             Undo::StartAll(nodes) => nodes.into_iter().try_for_each(|node| self.release(node))?,
             Undo::Restart(node) => {

@@ -20,6 +20,7 @@ impl Nemesis<'_> {
         holding.extend(
             self.notes.stops_forwarding.load(Ordering::Relaxed).then_some(Circumstance::ForwardingIsOff),
         );
+        holding.extend(self.resets_connections().then_some(Circumstance::Resets));
         let number = |name: u64| self.fleet.present().into_iter().find(|node| self.name(*node) == Some(name));
         for active in self.active.iter().filter(|active| active.cuts) {
             if let Undo::Heal(pairs) | Undo::Flap { pairs, .. } = &active.undo {

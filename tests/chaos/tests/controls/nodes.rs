@@ -24,7 +24,7 @@ use crate::written;
 /// The bound for a judge that must fail.
 const BRIEFLY: Duration = millis(100);
 
-fn formed(nodes: usize, others: &[Feature]) -> (Fleet, TempDir) {
+pub fn formed(nodes: usize, others: &[Feature]) -> (Fleet, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let mut fleet = Fleet::spawn_all(directory.path(), &written(1, nodes, others, &[])).unwrap();
     fleet.form().unwrap();

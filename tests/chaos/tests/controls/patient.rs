@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use cluster::millis;
+use redisraft::model::errors::{LOST_LEADERS, STOPPED_LEADER};
 use redisraft::server::forwarding::Disconnect;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
@@ -118,6 +119,30 @@ fn only_the_former_release_on_its_own_node_excuses_a_hang() {
     assert!(is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(0), 0, 30_000)]));
     assert!(!is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(1), 0, 30_000)]));
     assert!(!is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(0), 0, 4_900)]));
+}
+
+#[test]
+fn resets_excuse_only_a_command_that_has_lost_too_many_connections() {
+    let [repeated, no_reply] = [Disconnect::Repeated, Disconnect::NoReply].map(|it| it.to_string());
+    let resets = [(Circumstance::Resets, 19_000, 21_000)];
+    assert!(is_excused_with(&[&repeated], CLOSED, 100, &resets));
+    assert!(!is_excused_with(&[&repeated], CLOSED, 100, &[]));
+    assert!(!is_excused_with(&[&no_reply], CLOSED, 100, &resets));
+}
+
+#[test]
+fn only_two_failed_leaders_excuse_a_command_that_is_given_up() {
+    let twice = [(Leads(1), 0, 18_000), (Leads(2), 18_500, 19_000), (Leads(1), 19_900, 30_000)];
+    let once = [(Leads(1), 0, 5_000), (Leads(2), 5_500, 19_000), (Leads(1), 19_900, 30_000)];
+    let reason = Disconnect::Transaction.to_string();
+    for mishap in [Mishap::Error(LOST_LEADERS.into()), Mishap::Closed { in_transaction: true }] {
+        assert!(is_excused_with(&[&reason], mishap.clone(), 2_100, &twice));
+        assert!(!is_excused_with(&[&reason], mishap, 2_100, &once));
+    }
+    assert!(
+        !is_excused(Mishap::Error(STOPPED_LEADER.into()), 2_100, &twice)
+            && !is_excused(CLOSED, 2_100, &twice)
+    );
 }
 
 #[test]

@@ -10,7 +10,9 @@
 //! | | the password was being changed, or forwarding was turned off |
 //! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts or cannot continue the transaction |
 //! | a closed connection | clients were paused, and its node says that the log lacks the reply |
+//! | | connections were reset, and its node says that one command has lost too many |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
+//! | a closed transaction, or the error that two leaders have failed | two leaderships have ended while it waited |
 //! | `-MOVED` for `EXEC` | a leader of the former release has handed over |
 //! | `-NOSCRIPT` | forwarding was turned off |
 //! | the leader's error for a login of a node | its own node runs the former release |
@@ -24,6 +26,7 @@ use crate::chronicle::{Chronicle, Circumstance, Span};
 use crate::session::is_refusal;
 use cluster::Value;
 use redisraft::link::ONLY_FOR_NODES;
+use redisraft::model::errors::{LOST_LEADERS, STOPPED_LEADER};
 use redisraft::server::forwarding::Disconnect;
 
 /// The default of `raft.leader-wait-ms`, and the further time of a command in doubt.
@@ -123,6 +126,18 @@ impl Knowledge<'_> {
         })
     }
 
+    /// A paused leader does not log the end of its leadership, so the beginning of the next one counts as that.
+    fn have_two_leaders_ended(&self, from: Instant, until: Instant) -> bool {
+        let leaderships =
+            || self.chronicle.spans.iter().filter(|span| matches!(span.what, Circumstance::Leads(_)));
+        let has_ended = |led: &&Span| {
+            let successors = leaderships().map(|next| next.from).filter(|next| *next > led.from);
+            let mut ends = successors.take(1).chain((!self.chronicle.lasts(led)).then_some(led.until));
+            led.from <= until && ends.any(|end| from <= end + SLACK && end <= until + SLACK)
+        };
+        leaderships().filter(has_ended).count() >= 2
+    }
+
     /// A node that was busy ends the next transaction of each client that it had, however late that comes.
     fn may_have_been_busy(&self, until: Instant) -> bool {
         self.is_soon_busy || self.spans(Circumstance::SlowScript).any(|span| span.from <= until)
@@ -194,6 +209,8 @@ impl Knowledge<'_> {
         let said = |reason: Disconnect| reasons.contains(&reason.to_string().as_str());
         let mixed = self.was_mixed(from, until).then_some("a member ran the former release");
         let is_former = incident.node.is_some_and(|node| held(Circumstance::RunsFormerRelease(node)));
+        let two_leaders =
+            || self.have_two_leaders_ended(from, until).then_some("two leaders in a row had failed");
         let wait = match &incident.mishap {
             Mishap::Nil if self.may_lack_entries(from, until) => {
                 return Some("a new leader had purged its log")
@@ -205,6 +222,9 @@ impl Knowledge<'_> {
                 let is_still_former =
                     self.held(Circumstance::RunsFormerRelease(incident.node?), until, until);
                 return is_still_former.then_some("its node ran the former release");
+            }
+            Mishap::Closed { .. } if held(Circumstance::Resets) && said(Disconnect::Repeated) => {
+                return Some("the connection of one command was reset four times")
             }
             Mishap::Closed { .. } if held(Circumstance::PauseBegins) && said(Disconnect::NoReply) => {
                 return Some("a pause of clients had postponed its command")
@@ -220,7 +240,15 @@ impl Knowledge<'_> {
             {
                 return Some("its node had been busy")
             }
+            Mishap::Closed { in_transaction: true }
+                if said(Disconnect::Transaction) && two_leaders().is_some() =>
+            {
+                return two_leaders()
+            }
             Mishap::Closed { in_transaction: true } => LEADER_WAIT,
+            Mishap::Error(text) if text.contains(LOST_LEADERS) => return two_leaders(),
+            // No command of a patient client stops a leader.
+            Mishap::Error(text) if text.contains(STOPPED_LEADER) => return None,
             Mishap::Error(text) => match cause_of(text) {
                 "BUSY" if held(Circumstance::SlowScript) => return Some("the leader ran a slow script"),
                 "MISCONF" if held(Circumstance::BadDisk) => return Some("disks were full or stalled"),

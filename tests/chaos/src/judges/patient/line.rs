@@ -1,27 +1,23 @@
 //! The connection of a patient client. It waits for each reply however long that takes, and notes all else that it sees.
 
+use std::fmt::Display;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::excuses::{Incident, Mishap};
-use crate::roster::Roster;
+use crate::fleet::Place;
 use crate::violation::Violation;
 use cluster::{encode, Connection, Value};
 
 pub const SCRIPT: &str = "return redis.call('INCR', KEYS[1])";
 /// How often a client that waits looks whether the run has given up.
 const LOOK: Duration = Duration::from_millis(500);
-
-/// The server of a client.
-#[derive(Clone)]
-pub struct Place {
-    /// `None` stands for the gateway.
-    pub node: Option<usize>,
-    pub port: u16,
-    pub roster: Roster,
-}
+/// The timeout until a connection is served. With a short one, abandoned TLS handshakes would swamp a busy server.
+const OPENING: Duration = Duration::from_secs(3);
+/// A violation shows so much of each command.
+const SHOWN_CHARS: usize = 120;
 
 /// What clients have seen.
 #[derive(Default)]
@@ -57,13 +53,11 @@ pub struct Line<'a> {
 impl<'a> Line<'a> {
     /// The promise begins when a server has served the connection: one that starts, joins or is cut off may refuse it.
     pub fn open(place: &Place, diary: &'a mut Diary, gives_up: &Arc<AtomicBool>) -> Option<Line<'a>> {
-        let mut connection = match place.node {
-            Some(_) => place.roster.connect_client(place.port, LOOK)?,
-            None => place.roster.connect(place.port, LOOK)?,
-        };
+        let mut connection = place.connect(OPENING)?;
         let Value::Integer(client) = connection.call(&["CLIENT", "ID"]).ok()? else { return None };
         let Value::Bulk(sha) = connection.call(&["SCRIPT", "LOAD", SCRIPT]).ok()? else { return None };
         connection.call(&["SET", "patient:served", "1"]).ok().filter(Value::is_ok)?;
+        connection.set_timeout(LOOK).ok()?;
         let now = Instant::now();
         diary.served.push(now);
         diary.lives.push((now, now));
@@ -86,9 +80,9 @@ impl<'a> Line<'a> {
         End::Noted
     }
 
-    pub fn wrong(&self, found: &Value, expected: &str) -> End {
+    pub fn wrong(&self, found: &dyn Display, expected: &str) -> End {
         let what = format!("{} was answered with {found} in place of {expected}", self.request);
-        End::Wrong(Violation::Patient { place: super::name(self.node), client: self.client, what })
+        End::Wrong(Violation::Patient { place: Place::name(self.node), client: self.client, what })
     }
 
     pub fn name(&mut self, name: &str) -> Result<(), End> {
@@ -98,7 +92,8 @@ impl<'a> Line<'a> {
 
     /// Sends these commands at once.
     pub fn send(&mut self, commands: &[&[&str]]) {
-        self.request = commands.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join(" | ");
+        let show = |words: &&[&str]| words.join(" ").escape_debug().take(SHOWN_CHARS).collect::<String>();
+        self.request = commands.iter().map(show).collect::<Vec<_>>().join(" | ");
         self.since = self.transaction.unwrap_or_else(Instant::now);
         // A connection that has ended shows at the reply.
         drop(self.connection.send_raw(&commands.iter().flat_map(|words| encode(words)).collect::<Vec<_>>()));
@@ -106,16 +101,24 @@ impl<'a> Line<'a> {
 
     /// Returns `None` for an error, which says that the command was not executed.
     pub fn receive(&mut self) -> Result<Option<Value>, End> {
+        match self.receive_raw()?.0 {
+            Value::Error(text) => {
+                self.note(Mishap::Error(text));
+                Ok(None)
+            }
+            reply => Ok(Some(reply)),
+        }
+    }
+
+    /// Any reply, with its bytes.
+    pub fn receive_raw(&mut self) -> Result<(Value, Vec<u8>), End> {
         loop {
-            match self.connection.receive() {
-                Ok(Value::Error(text)) => {
-                    self.note(Mishap::Error(text));
-                    return Ok(None);
-                }
+            match self.connection.receive_raw() {
+                Ok(reply @ (Value::Error(_), _)) => return Ok(reply),
                 Ok(reply) => {
                     self.diary.operations += 1;
                     self.diary.lives.last_mut().expect("this connection is there").1 = Instant::now();
-                    return Ok(Some(reply));
+                    return Ok(reply);
                 }
                 Err(error) if error.kind() != ErrorKind::TimedOut => {
                     return Err(self.note(Mishap::Closed { in_transaction: self.transaction.is_some() }))

@@ -1,10 +1,12 @@
 //! A client whose own node stays up sees a pause and nothing else.
 //!
-//! Each node and the gateway has a writer and a taker of jobs. They stay on their connections, and know each reply in advance.
+//! Each node and the gateway has a writer, a taker of jobs and a twin. They stay on their connections, and know each reply.
 //! A wrong reply, or a job that is lost or doubled, is a violation. So is any other [`Incident`] without an excuse.
 
+mod commands;
 pub mod excuses;
 mod line;
+mod twin;
 pub mod work;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,13 +19,14 @@ use redisraft_sim::random::Random;
 use crate::chronicle::{Chronicle, Circumstance};
 use crate::effects::{PATIENT_CHANGES, PATIENT_JOBS, PATIENT_OPERATIONS};
 use crate::features::Feature;
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, Place};
 use crate::session::Session;
 use crate::threads::{lock, within};
 use crate::violation::{Result, Violation};
-use cluster::{Value, PATIENCE};
+use cluster::{Server, Setup, Value, PATIENCE};
 use excuses::{Incident, Knowledge, Mishap};
-use line::{Diary, End, Line, Place};
+use line::{Diary, End, Line};
+use twin::Twin;
 use work::{Queues, Writer, LAST_JOB};
 
 const RECONNECT: Duration = Duration::from_millis(100);
@@ -54,12 +57,11 @@ impl Drop for Signals {
 /// The patient clients of one round.
 pub struct Patients {
     pairs: Vec<Pair>,
+    twins: Vec<Thread>,
+    /// The server whose replies the twins expect.
+    _plain: Option<Server>,
     signals: Signals,
     session: Session,
-}
-
-fn name(node: Option<usize>) -> String {
-    node.map_or("the gateway".to_owned(), |node| format!("node {node}"))
 }
 
 /// Runs `work` on one connection after the other, until it is done or the client is stopped.
@@ -85,12 +87,7 @@ fn attend(
 impl Patients {
     /// Without forwarding there are none.
     pub fn start(fleet: &Fleet, round: usize) -> Patients {
-        let nodes = fleet.present().into_iter().map(|node| (Some(node), fleet.port(node)));
-        let places = nodes.chain(fleet.gateway.iter().map(|gateway| (None, gateway.port())));
-        let places: Vec<Place> = places
-            .filter(|_| fleet.has(Feature::Forwarding))
-            .map(|(node, port)| Place { node, port, roster: fleet.roster.clone() })
-            .collect();
+        let places = fleet.places();
         let (signals, mut seeds) = (Signals::default(), Random::new(fleet.plan.seed, 600 + round as u64));
         let session = Session::new(fleet.roster.clone(), seeds.clone(), PATIENCE, Arc::default());
         let pair = |at: usize| {
@@ -107,7 +104,21 @@ impl Patients {
             let next = places[(at + 1) % places.len()].clone();
             Pair { queues, writer, taker: attend(next, &signals, move |line, _| emptied.take(line)) }
         };
-        Patients { pairs: (0..places.len()).map(pair).collect(), signals, session }
+        let pairs = (0..places.len()).map(pair).collect();
+        let mut plain = None;
+        let twin = |(at, place): (usize, &Place)| {
+            let plain = plain.get_or_insert_with(|| Server::start(Setup::plain()));
+            let mut twin =
+                Twin::new(format!("patient:twin:{round}:{at}"), Random::new(seeds.draw(), 1), plain, fleet);
+            attend(place.clone(), &signals, move |line, goes_on| twin.work(line, goes_on))
+        };
+        let twins = places.iter().enumerate().map(twin).collect();
+        Patients { pairs, twins, _plain: plain, signals, session }
+    }
+
+    /// Before its dismissal, a twin ends only at a wrong reply.
+    pub fn has_twin_ended(&self) -> bool {
+        self.twins.iter().any(Thread::is_finished)
     }
 
     /// Tells all to end, and returns whether they have. To be repeated, after all faults.
@@ -117,6 +128,7 @@ impl Patients {
             self.session.call(&["RPUSH", &pair.queues.present().1, LAST_JOB]);
         }
         self.pairs.iter().all(|pair| pair.writer.is_finished() && pair.taker.is_finished())
+            && self.twins.iter().all(Thread::is_finished)
     }
 
     /// Ends those who still wait, and counts the jobs.
@@ -124,17 +136,20 @@ impl Patients {
     /// # Errors
     /// When a reply was wrong, or a job was lost or doubled.
     pub fn stop(self, fleet: &Fleet, bound: Duration) -> Result<Testimony> {
-        let Patients { pairs, signals, mut session } = self;
+        let Patients { pairs, twins, _plain, signals, mut session } = self;
         drop(signals);
         let mut all = Diary::default();
+        let mut collect = |thread: Thread| -> Result<()> {
+            let diary = thread.join().expect("a patient client has panicked")?;
+            fleet.effects.add(PATIENT_OPERATIONS, diary.operations);
+            all.incidents.extend(diary.incidents);
+            all.served.extend(diary.served);
+            all.lives.extend(diary.lives);
+            Ok(())
+        };
+        twins.into_iter().try_for_each(&mut collect)?;
         for Pair { queues, writer, taker } in pairs {
-            for thread in [writer, taker] {
-                let diary = thread.join().expect("a patient client has panicked")?;
-                fleet.effects.add(PATIENT_OPERATIONS, diary.operations);
-                all.incidents.extend(diary.incidents);
-                all.served.extend(diary.served);
-                all.lives.extend(diary.lives);
-            }
+            [writer, taker].into_iter().try_for_each(&mut collect)?;
             for queue in lock(&queues.0).iter() {
                 let left = within(bound, || match session.call(&["LRANGE", &queue.key, "0", "-1"])? {
                     Value::Array(jobs) => Some(jobs),
@@ -177,7 +192,7 @@ impl Testimony {
             is_soon_busy: fleet.plan.tuning.contains(&("busy-reply-threshold", 5)),
         };
         let servers = fleet.nodes.iter().map(|node| &node.server).chain(&fleet.gateway);
-        let logs: Vec<String> = servers.map(cluster::Server::log_text).collect();
+        let logs: Vec<String> = servers.map(Server::log_text).collect();
         let mut found = Vec::new();
         for incident in incidents {
             let reasons = reasons(&logs[incident.node.unwrap_or(fleet.nodes.len())], incident.client);
@@ -210,5 +225,8 @@ fn describe(incident: &Incident, reasons: &[&str], chronicle: &Chronicle) -> Str
         Mishap::Silence => "it got neither a reply nor a close".to_owned(),
     };
     let [since, noticed] = [since, noticed].map(|at| chronicle.seconds(*at));
-    format!("client {client} of {}: {seen} at {noticed:.2} s, after {request} from {since:.2} s", name(*node))
+    format!(
+        "client {client} of {}: {seen} at {noticed:.2} s, after {request} from {since:.2} s",
+        Place::name(*node)
+    )
 }
