@@ -26,6 +26,8 @@ mod probe;
 mod problem;
 mod route;
 mod runtime;
+#[cfg(test)]
+mod tests;
 
 pub use events::{Answer, Call, Effect, Event, Line, View};
 pub use machine::Machine;

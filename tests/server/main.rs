@@ -33,6 +33,7 @@ mod forwarding_bounds;
 mod forwarding_faults;
 mod gate;
 mod gateway;
+mod gateway_readiness;
 mod gateway_settings;
 mod groups;
 mod harness;

@@ -1,0 +1,201 @@
+//! A gateway is ready only if a command would be served, and otherwise says why.
+
+use crate::certificates::{settings, Authority};
+use cluster::{free_port, holds_within, seconds, serial, wait_for, Server, Setup, PATIENCE};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::{io, thread};
+
+fn with_arguments(line: &str) -> Setup {
+    Setup { module: Some(line.split(' ').map(String::from).collect()), ..Setup::with_module() }
+}
+
+/// A member that tells gateways to find it at `port`.
+fn announcing(port: u16) -> Setup {
+    with_arguments(&format!("follower-proxy=yes addr=127.0.0.1:{port}"))
+}
+
+fn found(setup: Setup) -> Server {
+    let member = Server::start(setup);
+    assert!(member.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    member.wait_leading();
+    member
+}
+
+fn gateway_of(seed: u16) -> Setup {
+    with_arguments(&format!("gateway=yes seeds=127.0.0.1:{seed}"))
+}
+
+#[track_caller]
+fn wait_reply(server: &Server, command: &str, part: &str) {
+    let reply = || server.connect().run(command).text();
+    assert!(holds_within(2 * PATIENCE, || reply().contains(part)), "{} instead of {part}", reply());
+}
+
+#[track_caller]
+fn wait_obstacle(gateway: &Server, part: &str) {
+    wait_reply(gateway, "RAFT.HEALTH", part);
+    wait_reply(gateway, "INFO raft", part);
+    assert!(holds_within(PATIENCE, || gateway.log_text().contains(part)), "{}", gateway.log_text());
+}
+
+/// Passes connections on to a server. When the server dies they stay open and silent, as if its host had vanished.
+struct Relay {
+    port: u16,
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl Relay {
+    fn start(port: u16, target: u16) -> Relay {
+        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        let relay = Relay { port, is_stopped: Arc::default() };
+        let is_stopped = relay.is_stopped.clone();
+        thread::spawn(move || {
+            for client in listener.incoming().flatten().take_while(|_| !is_stopped.load(Ordering::SeqCst)) {
+                let Ok(server) = TcpStream::connect(("127.0.0.1", target)) else { continue };
+                let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+                thread::spawn(move || io::copy(&mut from, &mut to));
+                thread::spawn(move || {
+                    let _ = io::copy(&mut &client, &mut &server);
+                    let _ = io::copy(&mut &client, &mut io::sink());
+                    server.shutdown(Shutdown::Both)
+                });
+            }
+        });
+        relay
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
+        let _ = TcpStream::connect(("127.0.0.1", self.port));
+    }
+}
+
+#[test]
+fn gateway_is_not_ready_while_the_leaders_port_is_closed_or_the_leader_is_full() {
+    let _serial = serial(seconds(180));
+    let port = free_port();
+    let member = found(announcing(port));
+    // With the long timeout the gateway keeps its tap, which the full member would not let in again.
+    let gateway = Server::start(gateway_of(member.port()).module_argument("election-timeout=10000"));
+    wait_obstacle(&gateway, &format!("at 127.0.0.1:{port}, cannot be reached: Connection refused"));
+
+    let mut admin = member.connect();
+    assert!(admin.run("CONFIG SET maxclients 1").is_ok());
+    let _relay = Relay::start(port, member.port());
+    wait_obstacle(&gateway, "has reached its maxclients");
+    assert!(admin.run("CONFIG SET maxclients 100").is_ok());
+    wait_reply(&gateway, "RAFT.HEALTH", "ready");
+    wait_reply(&gateway, "SET k v", "OK");
+    wait_for("the probes to be closed", PATIENCE, || {
+        !admin.run("CLIENT LIST").text().contains("cmd=raft.forward")
+    });
+}
+
+#[test]
+fn client_is_told_that_the_leaders_name_does_not_resolve() {
+    let _serial = serial(seconds(180));
+    // A label of this length fails without a question to a name server.
+    let member = found(with_arguments(&format!("follower-proxy=yes addr={}.invalid:1", "x".repeat(70))));
+    let gateway = Server::start(gateway_of(member.port()).module_argument("leader-wait-ms=100"));
+    wait_obstacle(&gateway, ".invalid:1, cannot be reached");
+    wait_reply(&gateway, "GET k", "CLUSTERDOWN No raft leader serves this gateway: the leader, node");
+}
+
+#[test]
+fn client_is_not_redirected_when_only_the_leader_declines() {
+    let _serial = serial(seconds(180));
+    let leader = found(with_arguments("follower-proxy=no"));
+    let follower = Server::start(with_arguments("follower-proxy=yes voter=no"));
+    assert!(follower.connect().run(&format!("RAFT.CLUSTER JOIN {}", leader.address())).is_ok());
+    let gateway = Server::start(gateway_of(follower.port()));
+    let reason = format!(":{}, has raft.follower-proxy no", leader.port());
+    assert!(holds_within(2 * PATIENCE, || gateway.log_text().contains(&reason)), "{}", gateway.log_text());
+    wait_reply(&gateway, "RAFT.HEALTH", "has raft.follower-proxy no");
+    wait_reply(&gateway, "GET k", "has raft.follower-proxy no");
+    assert!(leader.connect().run("CONFIG SET raft.follower-proxy yes").is_ok());
+    wait_reply(&gateway, "RAFT.HEALTH", "ready");
+}
+
+#[test]
+fn gateway_without_tls_names_tls_for_the_leader_and_for_a_seed() {
+    let _serial = serial(seconds(180));
+    let (authority, tls_port) = (Authority::new(), free_port());
+    let member =
+        found(announcing(tls_port).server_arguments(&settings(&authority.issue("member"), tls_port)));
+    wait_obstacle(&Server::start(gateway_of(member.port())), "with raft.tls-enabled yes");
+    wait_obstacle(&Server::start(gateway_of(tls_port)), "set raft.tls-enabled yes");
+}
+
+#[test]
+fn commands_take_new_connections_when_the_same_member_leads_again() {
+    let _serial = serial(seconds(180));
+    let port = free_port();
+    let mut member = found(announcing(port));
+    let _relay = Relay::start(port, member.port());
+    let gateway = Server::start(gateway_of(member.port()).module_argument("leader-wait-ms=30000"));
+    wait_reply(&gateway, "RAFT.HEALTH", "ready");
+    let (mut client, mut worker) = (gateway.connect(), gateway.connect());
+    worker.send(&["BLPOP", "jobs", "0"]).unwrap();
+    assert_eq!(client.run("INCR n").integer(), 1);
+    member.kill();
+    member.restart();
+    member.wait_leading();
+    let term = |server: &Server| server.field("raft_current_term");
+    wait_for("the new term", 2 * PATIENCE, || term(&gateway) == term(&member));
+    assert_eq!(client.run("INCR n").integer(), 2);
+    assert_eq!(client.run("RPUSH jobs one").integer(), 1);
+    assert_eq!(worker.receive().unwrap().text(), "jobs one");
+}
+
+#[test]
+fn wrong_port_as_a_seed_is_named() {
+    let _serial = serial(seconds(180));
+    let sentinel = free_port();
+    let setup =
+        Setup::with_module().with_replication_port().module_argument(&format!("sentinel-port={sentinel}"));
+    let member = found(setup);
+    let gateway = Server::start(gateway_of(member.port() + 10_000));
+    wait_obstacle(&gateway, "peer port, which answers PING. In raft.seeds");
+    for (port, name) in [
+        (sentinel, "not the data port. In raft.seeds"),
+        (member.replication_port(), "--rdb. In raft.seeds"),
+        (gateway.port(), "this server is a gateway"),
+    ] {
+        wait_obstacle(&Server::start(gateway_of(port)), name);
+    }
+}
+
+#[test]
+fn refused_password_gets_a_hint_at_blanks_in_its_file() {
+    let _serial = serial(seconds(60));
+    let seed = Server::start(Setup::plain().server_arguments("--requirepass word"));
+    let file = seed.directory().join("password");
+    std::fs::write(&file, "word \n").unwrap();
+    let setup = gateway_of(seed.port()).module_argument(&format!("cluster-password-file={}", file.display()));
+    wait_obstacle(&Server::start(setup), "Blanks in a password file count");
+}
+
+#[test]
+fn password_in_an_address_is_neither_logged_nor_shown() {
+    const URL: &str = "redis://app:hunter2,hunter2@127.0.0.1:1";
+    let _serial = serial(seconds(120));
+    let check = |text: String| assert!(text.contains("(hidden)") && !text.contains("hunter2"), "{text}");
+    for setup in [
+        with_arguments(&format!("gateway=yes seeds={URL}")),
+        with_arguments(&format!("seeds=127.0.0.1:1 {URL}")),
+        Setup::with_module().server_arguments(&format!("--raft.seeds {URL}")),
+    ] {
+        let mut server = Server::spawn(setup);
+        server.wait_exit();
+        check(server.log_text());
+    }
+    let server = Server::start(Setup::with_module());
+    for command in ["CONFIG SET raft.seeds", "CONFIG SET raft.group-seeds", "RAFT.CLUSTER JOIN"] {
+        check(server.connect().run(&format!("{command} {URL}")).text());
+    }
+    assert!(!server.log_text().contains("hunter2"));
+}
