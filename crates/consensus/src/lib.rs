@@ -4,6 +4,8 @@
 //! together with the present time, and carries out the [`Output`]s; between two inputs the only thing that matters
 //! is [`Raft::next_deadline_us`]. The same inputs give the same outputs, always.
 //!
+#![doc = include_str!("../README.md")]
+//!
 //! # The caller's contract
 //!
 //! 1. **One call at a time, time never runs backwards.** `step(now_us, input, outputs)` appends to `outputs`; all of
@@ -88,6 +90,7 @@ mod raft;
 pub mod random;
 mod reads;
 mod replication;
+mod settings;
 mod sizes;
 mod snapshot;
 #[cfg(test)]
@@ -99,4 +102,5 @@ pub use io::*;
 pub use message::*;
 pub use progress::PeerProgress;
 pub use raft::Raft;
+pub use settings::InvalidSettings;
 pub use sizes::Packing;

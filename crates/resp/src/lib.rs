@@ -2,6 +2,8 @@
 //!
 //! Every parser has three outcomes: complete, incomplete, invalid. A received length is checked against a limit before
 //! it is used, and no memory is allocated ahead of the bytes themselves.
+//!
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 mod command;

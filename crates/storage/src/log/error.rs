@@ -109,6 +109,17 @@ pub enum LogError {
 }
 
 impl LogError {
+    /// The message without the advice at its end, which names settings and commands of redis-raft. For other programs.
+    pub fn without_advice(&self) -> String {
+        let message = self.to_string();
+        let facts = match self {
+            LogError::OutOfRange { .. } | LogError::InvalidSegmentSize { .. } => None,
+            LogError::Corrupt { advice, .. } => message.strip_suffix(&format!("; {advice}")),
+            _ => message.rsplit_once("; ").map(|(facts, _advice)| facts),
+        };
+        facts.unwrap_or(&message).to_owned()
+    }
+
     /// Whether the disk was full or the user's quota was exceeded.
     pub(super) fn is_for_want_of_space(&self) -> bool {
         let LogError::Io { source, .. } = self else { return false };
@@ -180,5 +191,35 @@ struct Holder(Option<u32>);
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |pid| write!(f, " by process {pid}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_without_advice_keeps_the_facts_and_names_nothing_of_the_module() {
+        let path = Path::new("a; b/c");
+        let directory = || path.to_path_buf();
+        for (error, expected) in [
+            (
+                LogError::InUse { directory: directory(), holder: Some(7) },
+                "log a; b/c is in use by process 7",
+            ),
+            (LogError::NotALog { directory: directory() }, "a; b/c holds no log (no META file in it)"),
+            (LogError::AlreadyExists { directory: directory() }, "a; b/c already holds a log"),
+            (
+                LogError::io("open", path, None, io::Error::new(io::ErrorKind::NotFound, "gone")),
+                "cannot open a; b/c: gone",
+            ),
+            (LogError::corrupt(path, 8, None, "x", "y"), "a; b/c at offset 8: damaged: expected x, found y"),
+            (
+                LogError::OutOfRange { directory: directory(), index: 3, first: 1, last: 2 },
+                "entry 3 is not in the log a; b/c, which holds 1..=2",
+            ),
+        ] {
+            assert_eq!(error.without_advice(), expected);
+        }
     }
 }
