@@ -39,7 +39,11 @@ impl Nemesis<'_> {
     /// that could keep the leader from naming the command.
     pub(super) fn poison(&mut self, poison: Poison, via: Via) -> Result<Option<Undo>> {
         let command = PoisonCommand::new(poison, self.random.draw());
-        let Some(mut client) = self.send_poison(&command, via) else { return Ok(None) };
+        let own_node = match via {
+            Via::Gateway => None,
+            Via::Node(target) => Some(self.resolve(target)),
+        };
+        let Some(mut client) = self.send_poison(&command, own_node) else { return Ok(None) };
         let deadline = Instant::now() + self.bound;
         let mut restarts = vec![0; self.fleet.nodes.len()];
         loop {
@@ -50,6 +54,8 @@ impl Nemesis<'_> {
             self.look();
             let logs: Vec<String> = self.fleet.nodes.iter().map(|node| node.server.log_text()).collect();
             command.judge(&logs)?;
+            // If the client's own node has come to lead, nobody is left to answer.
+            let waits = waits && own_node.is_none_or(|node| command.executions(&logs[node]).is_empty());
             for (node, log) in logs.iter().enumerate() {
                 // A crashing server may still be writing its report, and a script never ends.
                 let is_over = !waits || self.fleet.nodes[node].server.has_exited();
@@ -71,14 +77,11 @@ impl Nemesis<'_> {
     }
 
     /// Sends nothing unless the cluster forwards, can lose a node, and runs only the present release.
-    fn send_poison(&self, command: &PoisonCommand, via: Via) -> Option<Connection> {
+    fn send_poison(&self, command: &PoisonCommand, node: Option<usize>) -> Option<Connection> {
         let is_sound = self.active.is_empty() && self.fleet.spare_disks > 0 && !self.fleet.is_mixed();
         let forwards = !self.notes.stops_forwarding.load(Ordering::Relaxed);
         let gateway = self.fleet.gateway.as_ref().filter(|_| is_sound && forwards)?;
-        let port = match via {
-            Via::Gateway => gateway.port(),
-            Via::Node(target) => self.fleet.port(self.resolve(target)),
-        };
+        let port = node.map_or(gateway.port(), |node| self.fleet.port(node));
         let mut client = self.fleet.roster.connect(port, REPLY)?;
         client.set_timeout(2 * TICK).and_then(|()| client.send(&command.words())).ok()?;
         Some(client)

@@ -146,6 +146,16 @@ fn only_two_failed_leaders_excuse_a_command_that_is_given_up() {
 }
 
 #[test]
+fn resets_excuse_a_needless_nil_only_with_a_snapshot_of_the_leader_or_a_pause() {
+    let (leads, resets) = ((Leads(1), 0, 30_000), (Circumstance::Resets, 19_000, 21_000));
+    let is_allowed = |what| is_excused(Mishap::Nil, 500, &[leads, resets, (what, 19_700, 19_720)]);
+    assert_eq!(
+        [Compacts(1), PauseBegins, Compacts(2), SlowScript].map(is_allowed),
+        [true, true, false, false]
+    );
+}
+
+#[test]
 fn job_that_is_lost_doubled_or_overtaken_is_found() {
     let is_sound = |taken: &[u64], left: &[u64], is_abandoned| {
         let (pushed, in_doubt, taken) = (vec![1, 2, 4], vec![3], taken.to_vec());

@@ -18,6 +18,7 @@
 //! | the leader's error for a login of a node | its own node runs the former release |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
+//! | | connections were reset, and the leader has made a snapshot or paused its clients since the `WATCH` |
 //! | neither a reply nor a close | its own node runs the former release |
 
 use std::time::{Duration, Instant};
@@ -153,6 +154,15 @@ impl Knowledge<'_> {
         })
     }
 
+    /// Whether a leader may have purged entries, or was pausing its clients, in this time.
+    fn may_not_check_watch(&self, from: Instant, until: Instant) -> bool {
+        self.held(Circumstance::PauseBegins, from, until)
+            || self.chronicle.spans.iter().any(|span| {
+                let Circumstance::Compacts(node) = span.what else { return false };
+                from <= span.until && span.from <= until && self.held(Circumstance::Leads(node), from, until)
+            })
+    }
+
     fn is_leaderless(&self, at: Instant) -> bool {
         let next = self.served.partition_point(|served| *served < at);
         let around = next.checked_sub(1).map(|last| self.served[last]).zip(self.served.get(next));
@@ -214,6 +224,9 @@ impl Knowledge<'_> {
         let wait = match &incident.mishap {
             Mishap::Nil if self.may_lack_entries(from, until) => {
                 return Some("a new leader had purged its log")
+            }
+            Mishap::Nil if held(Circumstance::Resets) && self.may_not_check_watch(from, until) => {
+                return Some("the leader could not check a WATCH again after a reset")
             }
             // A plain server does the same.
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
