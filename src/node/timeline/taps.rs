@@ -249,10 +249,14 @@ impl Waiting {
             read_bytes += payload.len() + ENTRY_BYTES;
             let Searched { heard, effects_length } =
                 searched.entry(self.news.next).or_insert_with(|| search(payload));
+            let known = self.news.logged.len();
             self.scan(view, entry.term, &payload[*effects_length..]);
+            // A gateway answers a `PUBLISH` only when it has the receipt.
+            let is_awaited =
+                self.news.logged.len() > known && heard.iter().any(|it| it.is_for(tap::Listens::Messages));
             let listens = self.question.listens;
             self.news.heard.extend(heard.iter().filter(|heard| heard.is_for(listens)).cloned());
-            if !self.news.heard.is_empty() {
+            if is_awaited || !self.news.heard.is_empty() {
                 self.hurry(view.now_us);
             } else if !heard.is_empty() {
                 // The gateway may have a subscriber by now. It then asks for these entries again.

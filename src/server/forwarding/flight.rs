@@ -97,6 +97,12 @@ impl Flight {
         self.own_record().is_some_and(|at| self.records[at].is_closed)
     }
 
+    /// Whether the log has yet to show the unanswered command at `position`, and can be expected to.
+    pub fn awaits_receipt(&self, position: usize) -> bool {
+        let is_awaited = |record: &Record| !record.has_gap && record.begun <= self.answered + position;
+        self.name.is_some() && !self.has_gap && self.records.iter().all(is_awaited)
+    }
+
     pub fn note_gap(&mut self) {
         self.has_gap = true;
     }

@@ -6,7 +6,7 @@
 
 use super::attempts::{Leader, MIN_PAUSE};
 use super::burst::Burst;
-use super::catch_up::CatchUp;
+use super::catch_up::{last_message, CatchUp};
 use super::client::{Client, Errands};
 use super::doubts::Doubts;
 use super::flight::Flight;
@@ -563,8 +563,9 @@ impl<H: Handles> Follower<H> {
             let is_behind = client.waiting_reports > 0;
             let invalidates = matches!(&report.outcome, BatchOutcome::Replies(replies) if host.is(Fact::HasTrackers)
                 && (is_behind || client.pipeline.commands().take(replies.len()).any(|command| command.notes.writes)));
-            let barrier = (invalidates && keeps_up(&host.status())).then(|| host.ask_for_barrier()).flatten();
-            if barrier.is_none() && !is_behind {
+            let publishes = is_behind || last_message(client, &report.outcome).is_some();
+            let barrier = ((invalidates || publishes) && keeps_up(&host.status())).then(|| host.ask_for_barrier()).flatten();
+            if barrier.is_none() && !is_behind && !(publishes && host.status().gateway.is_some()) {
                 return self.conclude(host, client, report.outcome);
             }
             client.waiting_reports += 1;
@@ -576,7 +577,11 @@ impl<H: Handles> Follower<H> {
     /// Handles the reports that have waited for a barrier up to `passed`, or for too long.
     fn release_reports(&self, host: &mut impl Host<H>, passed: u64) {
         while !self.catch_up.borrow().is_empty() {
-            let Some(report) = self.catch_up.borrow_mut().take(passed, host.now()) else { return };
+            let awaits_receipt =
+                |report: &Forwarded| host.status().gateway.is_some() && self.awaits_receipt(report);
+            let Some(report) = self.catch_up.borrow_mut().take(passed, host.now(), awaits_receipt) else {
+                return;
+            };
             if let Some(id) = self.addressee(&report) {
                 self.update(host, id, |host, client| {
                     client.waiting_reports -= 1;
@@ -584,6 +589,13 @@ impl<H: Handles> Follower<H> {
                 });
             }
         }
+    }
+
+    /// Whether the report answers a message whose receipt has not arrived.
+    fn awaits_receipt(&self, report: &Forwarded) -> bool {
+        let (id, mut clients) = (self.addressee(report), self.clients.borrow_mut());
+        let Some(client) = id.and_then(|id| clients.get_mut(&id)) else { return false };
+        last_message(client, &report.outcome).is_some_and(|position| client.flight.awaits_receipt(position))
     }
 
     fn conclude(

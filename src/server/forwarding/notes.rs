@@ -15,12 +15,15 @@ struct Message {
     position: Option<usize>,
     channel: Vec<u8>,
     is_sharded: bool,
+    /// The subscriptions on this node when the command came. A subscriber may hear the message and leave before the reply.
+    subscribers: i64,
 }
 
 /// What concerns the result of a queued command goes to its `EXEC`.
 #[derive(Default)]
 pub struct Notes {
     pub writes: bool,
+    pub publishes: bool,
     /// The reply has no place in the output yet, so an invalidation may come before it.
     is_late: bool,
     /// Few commands have any.
@@ -47,13 +50,20 @@ impl Notes {
         class: Class,
         words: &[&[u8]],
     ) -> Notes {
-        let mut notes = Notes { writes: class.writes(), ..Notes::default() };
+        let mut notes =
+            Notes { writes: class.writes(), publishes: class == Class::Publish, ..Notes::default() };
         if reads_keys(words[0], class) && host.is(Fact::Caches(client)) {
             notes.details().tracked = host.keys(words);
         }
         if class == Class::Publish && host.is(Fact::Proxies) {
             let is_sharded = words[0].eq_ignore_ascii_case(b"spublish");
-            notes.details().messages.push(Message { position: None, channel: words[1].to_vec(), is_sharded });
+            let subscribers = host.subscribers(words[1], is_sharded);
+            notes.details().messages.push(Message {
+                position: None,
+                channel: words[1].to_vec(),
+                is_sharded,
+                subscribers,
+            });
         }
         match Use::of(words) {
             Some(Use::Brings { body, is_loaded }) => {
@@ -96,9 +106,10 @@ impl Notes {
     /// Takes over what concerns the result of the command at this position of the transaction.
     pub fn queue(&mut self, queued: &mut Notes, position: usize) {
         self.writes |= std::mem::take(&mut queued.writes);
+        self.publishes |= std::mem::take(&mut queued.publishes);
         let Some(queued) = &mut queued.details else { return };
         self.details().tracked.append(&mut queued.tracked);
-        let placed = |message| Message { position: Some(position), ..message };
+        let placed = |message| Message { position: Some(position), subscribers: 0, ..message };
         self.details().messages.extend(queued.messages.drain(..).map(placed));
     }
 
@@ -157,8 +168,12 @@ impl Notes {
         } else if !reply.starts_with(b"-") && *reply != *b"+QUEUED\r\n" {
             details.brought.iter().for_each(|script| script.settle(term));
         }
-        for Message { position, channel, is_sharded } in &details.messages {
-            let here = if node == host.status().node_id { 0 } else { host.subscribers(channel, *is_sharded) };
+        for Message { position, channel, is_sharded, subscribers: before } in &details.messages {
+            let here = if node == host.status().node_id {
+                0
+            } else {
+                host.subscribers(channel, *is_sharded).max(*before)
+            };
             if let Some(counted) = (here > 0).then(|| subscribers::add(&reply, *position, here)).flatten() {
                 reply = Cow::Owned(counted);
             }
