@@ -104,6 +104,10 @@ impl Knowledge {
             return effects;
         }
         effects.to_main.extend(self.take_users(&mut news));
+        // A6: a gateway begins at the end of the log, so earlier subscribers have missed what was published meanwhile.
+        if self.next == 0 && news.next > 0 && listens > Listens::Nothing {
+            news.heard.push(tap::Heard::Gap);
+        }
         // A6: these entries are asked for again, with their messages.
         if asked.listens >= listens || self.next == 0 {
             self.next = news.next;
@@ -201,6 +205,15 @@ mod tests {
         let effects =
             knowledge.take(&asked, News { heard: vec![Heard::Gap], ..news(5, 3, 20) }, Listens::Messages);
         assert_eq!((effects.to_main, knowledge.question().next), (vec![ToMain::Heard(vec![Heard::Gap])], 20));
+    }
+
+    #[test]
+    fn subscribers_from_before_the_first_contact_are_disconnected() {
+        for (listens, is_gap) in [(Listens::Nothing, false), (Listens::Messages, true)] {
+            let mut knowledge = Knowledge { next: 0, ..begun() };
+            let effects = knowledge.take(&knowledge.question(), news(5, 3, 20), listens);
+            assert_eq!(effects.to_main.contains(&ToMain::Heard(vec![Heard::Gap])), is_gap);
+        }
     }
 
     #[test]
