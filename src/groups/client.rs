@@ -6,6 +6,8 @@ use super::steps::recipient;
 use super::workers::GroupWorkers;
 use crate::link::client::{explain_login, moved_to, CallError, Cause, Client, ErrorCode, Outlook};
 use crate::link::client::{LeaderClient, Login, Route, Timeouts, Transport};
+use crate::server::slots::Map;
+use std::sync::Arc;
 use std::time::Duration;
 
 const NAME: &[u8] = b"RAFT.STEP";
@@ -28,9 +30,20 @@ impl GroupClient {
         GroupClient::with_timeout(workers, to, LONG_TIMEOUT)
     }
 
+    /// For messages, which a former leader still passes on.
+    pub fn for_messages(workers: &'static GroupWorkers, group: &str) -> GroupClient {
+        let route =
+            GroupRoute { workers, to: To::Group(group.into()), map: |workers| workers.messages.map() };
+        GroupClient::on_route(route, USUAL_TIMEOUT)
+    }
+
     fn with_timeout(workers: &'static GroupWorkers, to: To, call: Duration) -> GroupClient {
+        GroupClient::on_route(GroupRoute { workers, to, map: GroupWorkers::map }, call)
+    }
+
+    fn on_route(route: GroupRoute, call: Duration) -> GroupClient {
         let timeouts = Timeouts { login: USUAL_TIMEOUT, call, poll: POLL_PERIOD };
-        GroupClient(LeaderClient::new(GroupRoute { workers, to }, timeouts))
+        GroupClient(LeaderClient::new(route, timeouts))
     }
 
     /// Connects now. Unlike that of a step, a failure of this has changed nothing.
@@ -72,6 +85,8 @@ fn command<'a>(recipient: &'a str, step: &'a [Word]) -> Vec<&'a [u8]> {
 struct GroupRoute {
     workers: &'static GroupWorkers,
     to: To,
+    /// Returns the map in which groups are looked up.
+    map: fn(&GroupWorkers) -> Option<Arc<Map>>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -97,7 +112,7 @@ impl Route for GroupRoute {
             To::Own => vec![Candidate::at(self.workers.server.to_string())],
             To::Address(address) => vec![Candidate::at(address.clone())],
             To::Group(name) => {
-                let Some(map) = self.workers.map() else { return Vec::new() };
+                let Some(map) = (self.map)(self.workers) else { return Vec::new() };
                 let addresses =
                     || map.groups.get(name).into_iter().flat_map(|it| &it.nodes).map(|it| it.addr.clone());
                 let candidate = |address| Candidate {

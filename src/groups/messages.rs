@@ -2,21 +2,23 @@
 //!
 //! The receiver publishes them in another database than 0, so they are not passed on again. Each group has a queue and a
 //! thread of its own, so one that is slow delays neither the others nor a client.
+//!
+//! A group that may have missed a message is sent a *gap* ([`GAP_CHANNEL`]), at which it disconnects its subscribers. That
+//! follows a failed call, a full queue, a failover of this group, and messages that were passed on while the other joined.
 
-use super::call::To;
 use super::client::GroupClient;
 use super::step::{Step, Word};
 use super::workers::GroupWorkers;
 use crate::link::client::{retry, CallError, Executed, RetryPolicy, SystemClock};
-use crate::model::bridge::Relay;
+use crate::model::bridge::group_messages::GAP_CHANNEL;
 use crate::model::touched::is_message;
 use crate::resp::effects;
 use crate::server::slots::Map;
 use crate::threads;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A queue takes no further entry once it holds this much. An entry keeps more memory than its payload.
 const QUEUE_BYTES: usize = 32 << 20;
@@ -25,18 +27,27 @@ const STEP_MESSAGES: usize = 4096;
 /// How long messages wait for a leader of the other group, and how long a thread waits for messages.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
+/// How long a former leader tries to send a gap. Its map no longer changes, and may name a group that is gone.
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(3600);
+const GAP: [&[u8]; 3] = [b"SPUBLISH", GAP_CHANNEL, b""];
 
 #[derive(Default)]
 struct Queue {
     entries: Vec<Bytes>,
     bytes: usize,
-    has_overflowed: bool,
+    /// Messages are missing that are not among `entries`.
+    has_gap: bool,
 }
 
 impl Queue {
+    fn is_empty(&self) -> bool {
+        self.entries.is_empty() && !self.has_gap
+    }
+
     fn push(&mut self, entry: &Bytes) {
-        self.has_overflowed = self.bytes >= QUEUE_BYTES;
-        if !self.has_overflowed {
+        if self.bytes >= QUEUE_BYTES {
+            self.has_gap = true;
+        } else {
             self.bytes += entry.len() + ENTRY_OVERHEAD;
             self.entries.push(entry.clone());
         }
@@ -44,61 +55,105 @@ impl Queue {
 }
 
 #[derive(Default)]
-struct Queues {
-    /// Invariant: a group has a queue exactly while its thread runs.
-    by_group: Mutex<BTreeMap<String, Queue>>,
+struct State {
+    by_group: BTreeMap<String, Queue>,
+    /// The groups whose threads run.
+    running: BTreeSet<String>,
+    /// The last map that this node has had as a leader. Its entries may be committed after it has stepped down.
+    map: Option<Arc<Map>>,
+    last_message: Option<Instant>,
+}
+
+#[derive(Default)]
+pub struct Queues {
+    state: Mutex<State>,
     filled: Condvar,
 }
 
-pub fn relay(workers: &'static GroupWorkers) -> Relay {
-    let queues = Arc::new(Queues::default());
-    Box::new(move |entry| {
-        let is_member =
-            |map: &Arc<Map>| !map.own().has_left && !map.is_suspended(&workers.bridge.status().cluster_id);
-        let Some(map) = workers.map().filter(is_member) else { return };
-        let mut by_group = queues.lock();
-        for (name, _) in map.others() {
-            let start = || {
-                let (queues, name) = (queues.clone(), name.to_string());
-                threads::spawn("raft-messages", move || queues.serve(workers, &name))
-            };
-            if by_group.contains_key(name) || start().is_ok() {
-                by_group.entry(name.into()).or_default().push(&entry);
-            }
-        }
-        queues.filled.notify_all();
-    })
-}
-
 impl Queues {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Queue>> {
-        self.by_group.lock().expect("no holder of this lock can panic")
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder of this lock can panic")
     }
 
-    /// Waits for entries. After `None` the thread must end.
-    fn take(&self, name: &str) -> Option<Queue> {
-        let waited = self.filled.wait_timeout_while(self.lock(), TIMEOUT, |it| it[name].entries.is_empty());
-        let (mut by_group, _) = waited.expect("no holder of this lock can panic");
-        let queue = by_group.remove(name).filter(|queue| !queue.entries.is_empty())?;
-        by_group.insert(name.into(), Queue::default());
+    pub fn map(&self) -> Option<Arc<Map>> {
+        self.lock().map.clone()
+    }
+
+    /// Takes the map of this leader.
+    pub fn set_map(&self, workers: &'static GroupWorkers, map: &Map) {
+        let (mut state, has_failed_over) = (self.lock(), workers.bridge.group_messages.take_failed_over());
+        let before = state.map.replace(Arc::new(map.clone()));
+        let has_published = state.last_message.is_some_and(|at| at.elapsed() < TIMEOUT);
+        for (name, _) in map.others().filter(|_| !map.own().has_left) {
+            if has_failed_over || has_published && !has_group(before.as_deref(), name) {
+                self.queue(&mut state, workers, name).has_gap = true;
+            }
+        }
+    }
+
+    /// Takes a committed entry that may hold messages.
+    pub fn pass_on(&self, workers: &'static GroupWorkers, entry: &Bytes) {
+        let mut state = self.lock();
+        state.last_message = Some(Instant::now());
+        let Some(map) = state.map.clone() else { return };
+        map.others().for_each(|(name, _)| self.queue(&mut state, workers, name).push(entry));
+    }
+
+    /// Returns the queue of a group, and wakes its thread. A thread that cannot start is tried again at the next call.
+    fn queue<'s>(&self, state: &'s mut State, workers: &'static GroupWorkers, name: &str) -> &'s mut Queue {
+        let start =
+            |name: String| threads::spawn("raft-messages", move || workers.messages.serve(workers, &name));
+        if !state.running.contains(name) && start(name.into()).is_ok() {
+            state.running.insert(name.into());
+        }
+        self.filled.notify_all();
+        state.by_group.entry(name.into()).or_default()
+    }
+
+    /// Waits for entries, unless the thread `owes_gap`. After `None` the thread must end.
+    fn take(&self, name: &str, owes_gap: bool) -> Option<Queue> {
+        let is_idle = |state: &mut State| !owes_gap && !state.by_group.contains_key(name);
+        let waited = self.filled.wait_timeout_while(self.lock(), TIMEOUT, is_idle);
+        let (mut state, _) = waited.expect("no holder of this lock can panic");
+        let mut queue = state.by_group.remove(name).unwrap_or_default();
+        queue.has_gap |= owes_gap;
+        if queue.is_empty() || !has_group(state.map.as_deref(), name) {
+            state.running.remove(name);
+            return None;
+        }
         Some(queue)
     }
 
     fn serve(&self, workers: &'static GroupWorkers, name: &str) {
-        let (mut client, mut was_losing) = (GroupClient::new(workers, To::Group(name.into())), false);
-        while let Some(Queue { entries, has_overflowed, .. }) = self.take(name) {
-            let words: Vec<&[u8]> = entries.iter().flat_map(|entry| messages_in(entry)).collect();
+        let (mut client, mut owes_gap, mut led_at) =
+            (GroupClient::for_messages(workers, name), false, Instant::now());
+        while let Some(Queue { entries, has_gap, .. }) = self.take(name, owes_gap) {
+            let mut words: Vec<&[u8]> = entries.iter().flat_map(|entry| messages_in(entry)).collect();
+            if has_gap {
+                words.extend(GAP);
+            }
             let sent = words
                 .chunks(3 * STEP_MESSAGES)
                 .try_for_each(|words| send(|step| client.step(step).map(drop), words));
-            let loss =
-                sent.as_ref().err().map(CallError::reason).or(has_overflowed.then_some("it is too slow"));
-            if let Some(reason) = loss.filter(|_| !was_losing) {
+            let of_queue = has_gap.then_some("it is too slow or new, or this group's leader has failed");
+            if let Some(reason) =
+                sent.as_ref().err().map(CallError::reason).or(of_queue).filter(|_| !owes_gap)
+            {
                 log::warn!("the subscribers of group {name} may miss messages: {reason}");
             }
-            was_losing = loss.is_some();
+            if workers.map().is_some() {
+                led_at = Instant::now();
+            }
+            owes_gap = sent.is_err() && led_at.elapsed() < FORMER_LEADER_TIMEOUT;
+            if owes_gap {
+                std::thread::sleep(PAUSE);
+            }
         }
     }
+}
+
+fn has_group(map: Option<&Map>, name: &str) -> bool {
+    map.is_some_and(|map| map.others().any(|(other, _)| other == name))
 }
 
 /// Repeats the step only if it was not executed. `HELLO` finds out whether the connection has ended since its last use.
@@ -152,6 +207,6 @@ mod tests {
     fn a_full_queue_drops_entries() {
         let (mut queue, entry) = (Queue::default(), Bytes::from(vec![0; QUEUE_BYTES / 2]));
         (0..3).for_each(|_| queue.push(&entry));
-        assert_eq!((queue.entries.len(), queue.has_overflowed), (2, true));
+        assert_eq!((queue.entries.len(), queue.has_gap), (2, true));
     }
 }

@@ -4,6 +4,7 @@ use super::admin::{self, AdminCommand};
 use super::call::{Action, Machine, To};
 use super::client::GroupClient;
 use super::map_sync::MapSync;
+use super::messages::Queues;
 use super::mover::Mover;
 use crate::model::bridge::{Answer, Bridge, Ticket};
 use crate::model::settings::Settings;
@@ -27,6 +28,7 @@ pub struct GroupWorkers {
     pub(super) server: SocketAddr,
     pub(super) server_in_tls: bool,
     pub(super) capture_secret: String,
+    pub(super) messages: Queues,
     view: Mutex<View>,
     changed: Condvar,
 }
@@ -61,6 +63,7 @@ impl GroupWorkers {
             server: setup.server,
             server_in_tls: setup.server_in_tls,
             capture_secret: setup.capture_secret.clone(),
+            messages: Queues::default(),
             view: Mutex::default(),
             changed: Condvar::new(),
         }
@@ -85,7 +88,8 @@ impl GroupWorkers {
         (view.map, view.version) = (map.cloned().map(Arc::new), view.version + 1);
         view.wanted = seeks_group.then_some(Job::Seeds).into_iter().collect();
         if let Some(map) = map.filter(|map| !map.is_suspended(&self.bridge.status().cluster_id)) {
-            self.bridge.relay.get_or_init(|| super::messages::relay(self));
+            self.messages.set_map(self, map);
+            self.bridge.relay.get_or_init(|| Box::new(move |entry| self.messages.pass_on(self, &entry)));
             // The target of a fence may have left since.
             let groups =
                 map.others().map(|(name, _)| name).chain(map.fence.iter().map(|fence| &fence.target[..]));

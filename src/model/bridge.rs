@@ -5,6 +5,7 @@
 pub mod backups;
 pub mod changes;
 pub mod findings;
+pub mod group_messages;
 pub mod receipts;
 pub mod replicas;
 pub mod takeover;
@@ -325,7 +326,7 @@ pub enum ToMain {
         answer: Answer,
     },
     Changes(changes::Call, changes::ChangesOutcome),
-    /// For the subscribers of a gateway.
+    /// For the subscribers of a gateway. A member is only told of gaps.
     Heard(Vec<super::tap::Heard>),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
@@ -462,6 +463,7 @@ pub struct Bridge {
     pub touched: Touched,
     /// Set once this server is in a group.
     pub relay: OnceLock<Relay>,
+    pub group_messages: group_messages::GroupMessages,
     pub doubted_backups: backups::Doubted,
     pub findings: findings::SharedFindings,
     pub receipts: Arc<receipts::SharedReceipts>,
@@ -499,6 +501,7 @@ impl Bridge {
     pub fn new(wake_raft: Wake, wake_main: Wake) -> Bridge {
         Bridge {
             relay: OnceLock::new(),
+            group_messages: Default::default(),
             to_raft: Mailbox::new(),
             to_main: Mailbox::new(),
             wake_raft,
@@ -740,7 +743,8 @@ impl Bridge {
     pub fn tell_logged(&self, logged: Vec<Logged>) {
         let may_wait = logged.iter().all(|it| matches!(it, Logged::Receipt(receipt) if !receipt.is_last));
         self.to_main.push(ToMain::Logged(logged));
-        if !may_wait {
+        // The reply to a `PUBLISH` at a gateway waits for its receipt.
+        if !may_wait || self.status().gateway.is_some() {
             self.wake_main();
         }
     }

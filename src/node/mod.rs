@@ -191,6 +191,7 @@ impl Node {
         // Only the offsets of external replicas need the exact lengths of old entries, and a witness has no replicas.
         let packing = Packing { recent_entries: world.exact_entries(), averages: is_witness };
         let raft = Raft::with_packing(core, restored, start.entries.iter(), packing, world.now_us());
+        let last = raft.last().index;
         let mut node = Node {
             id: start.id,
             cluster_id: start.cluster_id,
@@ -203,7 +204,7 @@ impl Node {
             membership,
             copies,
             peers: Peers::default(),
-            server: LocalServer::new(start.feed_token, start.seed, is_witness),
+            server: LocalServer::new(start.feed_token, start.seed, is_witness, last),
             leadership: Leadership::default(),
             snapshots,
             forks: Forks::new(start.seed),
@@ -291,8 +292,9 @@ impl Node {
         entries: &[Entry],
     ) -> Result<(), Fatal> {
         log::trace!("from node {from}: {message:?}");
-        if let Body::Append { commit, .. } = message.body {
+        if let Body::Append { commit, ref entries, .. } = message.body {
             self.reports.lag.leader_commit = commit;
+            self.server.on_leader_commit(world, commit, self.raft.last().index + entries.len() as u64);
         }
         if message.body == Body::TimeoutNow {
             self.sharing.differences.chosen(message.term);
@@ -426,6 +428,8 @@ impl Node {
         // held (N5), so it comes after the release.
         self.release(world);
         self.pump_handover(world)?;
+        // After all that may have sent entries, which carry the commit index too.
+        self.pump_commit_notices(world)?;
         // Last, so that the status shows the result of the whole turn. Gateways are told what it shows.
         self.report(world);
         self.pump_taps(world)

@@ -56,7 +56,7 @@ impl Node {
             return Ok(()); // N11
         }
         let mut payloads = Vec::new();
-        if let Body::Append { prev, entries, .. } = &mut message.body {
+        if let Body::Append { prev, entries, commit, .. } = &mut message.body {
             for index in (prev.index + 1..).take(entries.len()) {
                 match world.read_soon(index) {
                     Ok(Some(entry)) => payloads.push(entry),
@@ -76,6 +76,7 @@ impl Node {
                     return Ok(());
                 }
             }
+            self.server.commit_notices.sent(to, (*commit).min(prev.index + entries.len() as u64));
         }
         log::trace!("to node {to}: {message:?}");
         world.send(to, Frame::Raft(message, payloads));

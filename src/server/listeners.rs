@@ -56,7 +56,9 @@ fn is_cut_off(status: &Status) -> bool {
         State::Uninitialized | State::Joining => false,
         State::Removed => true,
         State::Loading | State::Up => {
-            status.leader().is_none() || status.handover.stalled && status.role != Role::Leader
+            status.leader().is_none()
+                || !status.trouble.is_empty()
+                || status.handover.stalled && status.role != Role::Leader
         }
     }
 }
@@ -113,6 +115,7 @@ mod tests {
             Status { leader_is_silent: true, ..follower() },
             Status { leader_id: None, ..follower() },
             stalled.clone(),
+            Status { trouble: "the server cannot execute the log".into(), ..follower() },
         ] {
             assert_eq!(reasons(&status), [None, None, cut_off, None, cut_off]);
         }

@@ -6,6 +6,9 @@ use super::scripts;
 use crate::model::errors::{LOADING, NOT_SUPPORTED, REMOVED, WITNESS};
 use crate::model::status::Status;
 
+pub const GROUP_HAS_LEFT: &str =
+    "CLUSTERDOWN this group has left its deployment, and gets no messages: subscribe at another group";
+
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
 /// own dataset and are not linearizable.
 const DEBUG_ALLOWED: &[&[u8]] = &[
@@ -45,6 +48,8 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
 pub enum Fact {
     /// This node was removed, so that no message of the cluster reaches it.
     IsRemoved,
+    /// This node's group has left its deployment, so that no message of the other groups reaches it.
+    HasLeft,
     /// This node is a witness, whose server has no dataset and executes no message of the cluster.
     IsWitness,
     /// This server is a gateway, which hears of messages, and of no write.
@@ -68,6 +73,7 @@ pub fn is_refused<'w>(
         Class::Replication => true,
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
+        Class::Local if needs_the_log(word) && is(Fact::HasLeft) => true,
         Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
         Class::Local if beyond_gateway(word).is_some() && is(Fact::IsGateway) => true,
         Class::Local if saves(word) => is(Fact::RollsBack),
@@ -147,6 +153,7 @@ pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static 
         _ if is_removed && begins_to_listen(|at| command.get(at).copied()) => REMOVED,
         _ if status.node_role.is_witness && is_beyond_witness(|at| command.get(at).copied()) => WITNESS,
         b"save" | b"bgsave" => LOADING,
+        b"subscribe" | b"psubscribe" | b"ssubscribe" => GROUP_HAS_LEFT,
         b"debug" => {
             "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
         }

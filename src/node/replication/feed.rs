@@ -73,6 +73,16 @@ impl Feed {
         Feed { silent_through: known, ..Feed::new(token, replid, 0, next) }
     }
 
+    /// Leaves out the Pub/Sub messages of the entries up to `index`.
+    pub fn silence_through(&mut self, index: Index) {
+        self.silent_through = index;
+    }
+
+    /// Whether an entry of this stream has had a Pub/Sub message, even one that was left out.
+    pub fn has_seen_messages(&self) -> bool {
+        self.commands.has_seen_messages
+    }
+
     /// The log has lost its entries from `from` on. Their replacements are fed, and are not replays.
     pub fn truncated(&mut self, from: Index) {
         assert!(self.begun.as_ref().is_none_or(|begun| begun.last < from), "N1: entry {from} is being fed");

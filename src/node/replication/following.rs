@@ -74,6 +74,7 @@ impl Node {
     pub fn server_holds(&mut self, index: u64, replid: String, offset: u64) {
         if let ServerRole::Following(following) = &mut self.server.role {
             following.holds = Some(DatasetPosition { replid, index, offset });
+            self.server.delivery.executed(index);
         }
     }
 
@@ -155,6 +156,7 @@ impl Node {
                 assert!(last <= commit, "N1: entry {last} is not committed (commit {commit})");
                 let Some(payloads) = rollback.sift(payloads) else { break };
                 feed.begin_chunk(payloads, last, rollback.is_exact());
+                self.server.delivery.fed(last);
             }
             for bytes in feed.go_on() {
                 written += bytes.len();
@@ -217,7 +219,8 @@ impl Node {
 
     /// The log is about to lose entries that the local server may have executed: roll them back (N4).
     pub(crate) fn executed_truncated<W: World>(&mut self, world: &mut W, from: u64) {
-        let LocalServer { role, rollback, .. } = &mut self.server;
+        let LocalServer { role, rollback, delivery, .. } = &mut self.server;
+        delivery.truncated(from);
         match role {
             ServerRole::Following(Following { holds, feed, .. }) => {
                 if let Some(holds) = holds.as_mut().filter(|holds| holds.index >= from) {

@@ -81,9 +81,13 @@ impl Node {
         }
         assert_eq!(world.bridge().applied(), last, "N2: the dataset is ahead of the log");
         assert!(self.server.rollback.is_exact(), "L5: a dataset with doubtful keys is promoted");
+        let has_failed_over =
+            feed.has_seen_messages() && !self.sharing.differences.was_chosen(self.raft.term());
         if self.makes_way(world) {
             return;
         }
+        world.bridge().group_messages.set_failed_over(has_failed_over);
+        self.server.delivery.executed(last);
         self.server.give_up_deposed(world);
         self.server.epochs += 1;
         world.bridge().start_epoch(self.server.epochs);
@@ -489,6 +493,7 @@ impl Node {
             index: leading.executed,
             offset: leading.capture.offset(),
         });
+        self.server.delivery.executed(leading.executed);
         log::debug!("leadership {} ended after entry {}", leading.epoch, leading.executed);
         self.server.role = ServerRole::Following(Following { holds, ..Following::default() });
         let port = world.feed_port();

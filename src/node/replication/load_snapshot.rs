@@ -178,6 +178,7 @@ impl Node {
         self.server.follower_reads.feed_replaced();
         self.server.loads += 1;
         self.server.rollback.dataset_dropped();
+        self.server.delivery.applied(world.bridge().applied());
         world.bridge().reset_applied(0);
         world.bridge().tell_main(ToMain::Empty { load: self.server.loads, is_long });
         let ServerRole::Following(following) = &mut self.server.role else {
@@ -215,7 +216,8 @@ impl Node {
                 Some(Loading { id: about.id, reader, asked: 0, sent: 0, crc })
             }
         };
-        let known = self.raft.last().index;
+        self.server.skip_messages(world, index);
+        let known = self.server.delivery.given();
         let ServerRole::Following(following) = &mut self.server.role else {
             unreachable!("only a replica is fed")
         };

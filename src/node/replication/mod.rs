@@ -21,6 +21,8 @@
 mod batches;
 pub mod capture;
 pub mod causes;
+mod commit_notices;
+mod delivery;
 mod deposed;
 pub mod feed;
 mod follower_reads;
@@ -38,13 +40,16 @@ mod witness;
 
 use super::frames::RollbackFrame;
 use super::{Fatal, Node, World};
-use crate::consensus::{Index, NodeId};
+use crate::consensus::{Index, Input, NodeId};
 use crate::model::bridge::ToMain;
+use crate::model::tap::Heard;
 pub(crate) use batches::Held;
+use commit_notices::CommitNotices;
+use delivery::Delivery;
 use deposed::Deposed;
 use follower_reads::FollowerReads;
 use outage::Outage;
-use role::{Idle, ServerRole};
+use role::{Following, Idle, ServerRole};
 use rollback::{answering::Answering, Rollback};
 use witness::LastDataset;
 
@@ -68,13 +73,15 @@ pub(super) struct LocalServer {
     pub rollback: Rollback,
     pub answering: Answering,
     pub messages: messages::Messages,
+    delivery: Delivery,
+    pub commit_notices: CommitNotices,
     pub outage: Outage,
     last_dataset: LastDataset,
 }
 
 impl LocalServer {
-    /// `nonce` tells this process's read requests from those of an earlier one.
-    pub fn new(feed_token: Vec<u8>, nonce: u64, is_witness: bool) -> LocalServer {
+    /// `nonce` tells this process's read requests from those of an earlier one. The log ends at entry `last`.
+    pub fn new(feed_token: Vec<u8>, nonce: u64, is_witness: bool, last: Index) -> LocalServer {
         LocalServer {
             role: if is_witness { ServerRole::Idle(Idle::Unconnected) } else { ServerRole::fresh() },
             deposed: None,
@@ -88,6 +95,8 @@ impl LocalServer {
             rollback: Rollback::default(),
             answering: Answering::default(),
             messages: Default::default(),
+            delivery: Delivery::new(last),
+            commit_notices: CommitNotices::default(),
             outage: Outage::default(),
             last_dataset: LastDataset::new(is_witness),
         }
@@ -114,6 +123,23 @@ impl LocalServer {
             .min(self.follower_reads.deadline_us())
             .min(self.rollback.deadline_us())
             .min(deposed_us)
+            .min(self.commit_notices.deadline_us())
+    }
+
+    /// The leader has named its commit index, and this node's log ends at entry `last` at most.
+    pub fn on_leader_commit<W: World>(&mut self, world: &W, commit: Index, last: Index) {
+        if self.delivery.starts_behind(commit, last) {
+            self.skip_messages(world, commit);
+        }
+    }
+
+    /// Keeps the messages of the entries up to `index` out of the feed, and disconnects subscribers if they miss any.
+    fn skip_messages<W: World>(&mut self, world: &W, index: Index) {
+        let ServerRole::Following(Following { feed, .. }) = &mut self.role else { return };
+        if self.delivery.skip_through(index) {
+            world.bridge().tell_main(ToMain::Heard(vec![Heard::Gap]));
+        }
+        feed.iter_mut().for_each(|feed| feed.silence_through(self.delivery.given()));
     }
 
     pub fn on_rollback_frame(&mut self, from: NodeId, frame: RollbackFrame) {
@@ -126,6 +152,14 @@ impl LocalServer {
 }
 
 impl Node {
+    /// Tells followers of a commit that no further entries have carried to them.
+    pub(super) fn pump_commit_notices<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        let peers =
+            self.raft.progress().filter(|(_, peer)| peer.reachable).map(|(id, peer)| (id, peer.matched));
+        let due = self.server.commit_notices.take_due(world.now_us(), self.raft.commit(), peers);
+        due.into_iter().try_for_each(|peer| self.step(world, Input::Inform { peer }, &[]))
+    }
+
     /// Tells the main thread of the start and the end of an outage.
     pub(super) fn pump_outage<W: World>(&mut self, world: &W) {
         let LocalServer { role, outage, .. } = &mut self.server;

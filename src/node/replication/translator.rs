@@ -125,13 +125,14 @@ pub struct Translator {
     token: Vec<u8>,
     /// The arguments of the command that was parsed last.
     args: Vec<Range<usize>>,
+    pub has_seen_messages: bool,
 }
 
 const WHOLE: &str = "a log entry is whole commands: its checksum was verified when it was read";
 
 impl Translator {
     pub fn new(token: Vec<u8>) -> Translator {
-        Translator { token, args: Vec::new() }
+        Translator { token, args: Vec::new(), has_seen_messages: false }
     }
 
     pub fn token(&self) -> &[u8] {
@@ -182,6 +183,7 @@ impl Translator {
         let near = &rest[..rest.len().min(LONG_COMMAND_BYTES)];
         let used = resp::parse_command(near, &resp::Limits::STREAM, &mut self.args).expect(WHOLE);
         let name = self.args.first().map_or(&[][..], |range| &near[range.clone()]);
+        self.has_seen_messages |= is_message(near, &self.args);
         // These commands must be parsed whole, however long they are.
         let is_rewritten = || name.eq_ignore_ascii_case(PERSIST) || idempotent(near, &self.args).is_some();
         if used.is_none() && (name.is_empty() || is_rewritten()) {

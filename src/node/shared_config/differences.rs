@@ -61,6 +61,11 @@ impl Differences {
         self.chosen_for = term.saturating_add(1);
     }
 
+    /// Whether this node got the leadership of `term` by a hand-over.
+    pub fn was_chosen(&self, term: Term) -> bool {
+        self.chosen_for == term
+    }
+
     /// The version of the shared configuration that the server of `peer` has.
     pub(super) fn version_of(&self, peer: NodeId) -> u64 {
         self.of_peers.get(&peer).map_or(0, |profile| profile.version)
@@ -177,7 +182,7 @@ impl Differences {
             let waits = self.made_way_in == term && is_handing_over;
             return if waits { BeforeServing::Wait } else { BeforeServing::Serve };
         }
-        if self.chosen_for == term || !self.is_outvoted(id) || is_handing_over {
+        if self.was_chosen(term) || !self.is_outvoted(id) || is_handing_over {
             return BeforeServing::Serve;
         }
         self.made_way_in = term;

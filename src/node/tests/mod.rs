@@ -6,6 +6,7 @@ mod backing_up;
 mod changing;
 mod comparing;
 mod copies;
+mod delivering;
 mod fitness;
 mod following;
 mod forking;

@@ -256,7 +256,8 @@ impl Node {
             index_for: &|request| self.server.follower_reads.index_for(request),
             secret,
         };
-        for (call, news) in self.taps.turn(&view)? {
+        for (call, mut news) in self.taps.turn(&view)? {
+            world.bridge().group_messages.add_gap(&mut news.heard);
             world.bridge().tell_main(ToMain::Changes(call, ChangesOutcome::News(news.encode())));
         }
         Ok(())

@@ -1,11 +1,12 @@
 //! `RAFT.DENIED <command>`: the wrapper of what the server must not run. The module refuses it, or does it in its own way.
 
+use crate::model::errors::REMOVED;
 use crate::redis::admin::{import, reload, Admin};
 use crate::redis::clients::{listeners, redirect};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
-use crate::server::listeners::begins_to_listen;
-use crate::server::refusals::{denial, denial_of_sync};
+use crate::server::listeners::{begins_to_listen, needs_the_log};
+use crate::server::refusals::{denial, denial_of_sync, GROUP_HAS_LEFT};
 
 pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let command = words.get(1..).unwrap_or_default();
@@ -17,7 +18,11 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
         return state.reload.run(ctx, state, command);
     }
     if is_removed && begins_to_listen(|at| command.get(at).map(|word| word.bytes())) {
-        return listeners::refuse(ctx, state.serving);
+        return listeners::refuse(ctx, state.serving, REMOVED);
+    }
+    if state.serving.slots.checker.has_left() && needs_the_log(|at| command.get(at).map(|word| word.bytes()))
+    {
+        return listeners::refuse(ctx, state.serving, GROUP_HAS_LEFT);
     }
     if import::takes(ctx, state, command) {
         return state.import.replicaof(ctx, state, command);

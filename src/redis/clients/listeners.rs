@@ -1,12 +1,14 @@
 //! Disconnects and refuses clients that only listen. `server/listeners.rs` decides when.
 
+use crate::model::bridge::group_messages::GAP_CHANNEL;
 use crate::model::clock;
-use crate::model::errors::REMOVED;
 use crate::model::status::State;
 use crate::redis::clients::{send_away, Serving};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{Ctx, Done};
+use crate::redis::sys::api::{timers, Ctx, Done};
+use crate::redis::sys::callbacks::filter::Filtered;
 use crate::server::listeners::Reason;
+use std::time::Duration;
 
 /// Looks at the node's status in each turn of the server's cron. A standing timer would do as well, but the server would
 /// name it as the reason why the module cannot be unloaded.
@@ -23,6 +25,22 @@ pub fn look(ctx: &Ctx, state: &'static Serving) {
     }
 }
 
+/// Disconnects all subscribers once the running command is over.
+pub fn disconnect_subscribers(state: &Serving) {
+    timers::after(state.context, Duration::ZERO, |ctx| send_away::close_clients(ctx, &['P'], 0));
+}
+
+/// Acts on a command that says that messages of another group are missing. Its name is the word at `start`.
+pub fn note_gap(state: &Serving, command: &Filtered, start: usize) {
+    if state.slots.is_group()
+        && command.word(start + 1) == Some(GAP_CHANNEL)
+        && command.has(start, "spublish")
+    {
+        log::warn!("disconnecting all subscribers, as messages of another group may be lost");
+        disconnect_subscribers(state);
+    }
+}
+
 /// Whether this node was removed, so that no message of the cluster reaches it or leaves it.
 pub fn is_removed(state: &'static Serving) -> bool {
     state.bridge.status().state == State::Removed && !state.is_importing.get()
@@ -30,7 +48,7 @@ pub fn is_removed(state: &'static Serving) -> bool {
 
 /// Answers with an error, and then disconnects the client: a library that subscribes again by itself reports no error,
 /// and looks for another node only when its connection is lost.
-pub fn refuse(ctx: &Ctx, state: &'static Serving) -> Done {
+pub fn refuse(ctx: &Ctx, state: &'static Serving, error: &str) -> Done {
     send_away::close_after_replies(state, ctx.client_id());
-    ctx.reply_error(REMOVED)
+    ctx.reply_error(error)
 }

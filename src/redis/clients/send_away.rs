@@ -126,7 +126,7 @@ pub fn begin_turn(state: &'static Serving) {
         let is_done =
             |client: &u64| !output::has_unsent(*client) && state.clients.get(*client).transaction.is_none();
         let (done, busy): (HashSet<u64>, _) = state.leaving.take().into_iter().partition(is_done);
-        if !state.gate.leads() {
+        if !state.gate.leads() || state.slots.checker.has_left() {
             state.leaving.replace(busy);
             done.into_iter().for_each(output::cut_off);
         }

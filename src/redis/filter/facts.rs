@@ -39,6 +39,7 @@ pub fn is(
         Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted | Fact::IsWithheld => false,
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
+            refusals::Fact::HasLeft => state.slots.checker.has_left(),
             refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,
             refusals::Fact::IsGateway => state.gateway.is_some(),
             refusals::Fact::RollsBack => state.bridge.status().rollback.pending_keys > 0,

@@ -1,7 +1,7 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
 use crate::model::tap::Listens;
-use crate::redis::clients::{forwarding, gate, slots, Serving};
+use crate::redis::clients::{forwarding, gate, listeners, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::replay::field_expiry::lets_fields_expire;
@@ -41,7 +41,10 @@ pub fn note(state: &'static Serving, command: &Filtered) {
                 .for_each(|it| slots::note_watch(state, it.id(), &command.words()[1..]));
         }
         step @ (Step::Unwatch | Step::Discard | Step::Reset) if count == 1 => runs(step),
-        _ if is(b"publish") || is(b"spublish") => note_message(state, command),
+        _ if is(b"publish") || is(b"spublish") => {
+            listeners::note_gap(state, command, 0);
+            note_message(state, command)
+        }
         _ if is(b"select") && count == 2 => note_database(state, command, word(1)),
         _ if is(b"eval") || is(b"eval_ro") || is(b"script") => {
             forwarding::mirror::note_script(state, command)

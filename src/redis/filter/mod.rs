@@ -211,6 +211,7 @@ fn of_feed(module: &MainThread, command: &mut Filtered) {
     module.feed_errors.before(module.serving.context, kind);
     if command.word(2) == Some(KEY) {
         doubt(module.serving);
+        listeners::note_gap(module.serving, command, 1); // its channel has the name of that key
     }
     if module.feed_errors.are_met() {
         ignore(command);

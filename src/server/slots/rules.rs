@@ -1,6 +1,7 @@
 //! What a group refuses whichever slots it owns, and the commands that reach further than their keys.
 
 use super::span::Span;
+use crate::model::bridge::group_messages::GAP_CHANNEL;
 use crate::model::stream_options::is_option;
 
 /// The reason why a command cannot run on several groups.
@@ -12,6 +13,7 @@ pub enum Breach {
     /// A script uses a key outside the slot of its `KEYS`.
     UndeclaredKey,
     OnceWithoutKeys,
+    ReservedChannel,
     Eviction,
 }
 
@@ -33,6 +35,7 @@ impl Breach {
             Breach::OnceWithoutKeys => {
                 "ERR RAFT.ONCE needs a command with a key, or its retry could go to another group"
             }
+            Breach::ReservedChannel => "ERR groups use the shard channel __raft_slots__ themselves: choose another name",
             Breach::Eviction => {
                 "ERR an allkeys-* maxmemory-policy would evict the map of slots: use noeviction or a volatile-* policy"
             }
@@ -49,6 +52,7 @@ pub enum Rule {
     Copy,
     Sort,
     ConfigSet,
+    Spublish,
     FlushAll,
     FlushDb,
     /// `SCAN`, `KEYS` and `RANDOMKEY`.
@@ -64,6 +68,7 @@ impl Rule {
             "copy" => Rule::Copy,
             "sort" | "sort_ro" => Rule::Sort,
             "config|set" => Rule::ConfigSet,
+            "spublish" => Rule::Spublish,
             "flushall" => Rule::FlushAll,
             "flushdb" => Rule::FlushDb,
             "scan" | "keys" | "randomkey" => Rule::ListsKeys,
@@ -80,6 +85,7 @@ impl Rule {
         let evicts = |pair: &[&[u8]]| is_option(pair[0], POLICY) && sparing_policy(pair[1]).is_some();
         match (self, words) {
             (Rule::Select, [_, number]) => (*number != b"0").then_some(Breach::Database),
+            (Rule::Spublish, [_, GAP_CHANNEL, _]) => Some(Breach::ReservedChannel),
             (Rule::TwoDatabases, _) => Some(Breach::Database),
             (Rule::Copy, [_, _, _, options @ ..]) => options
                 .windows(2)

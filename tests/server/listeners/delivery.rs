@@ -1,13 +1,36 @@
 //! A subscriber gets each answered message, or is disconnected.
 
-use super::listen;
-use cluster::{seconds, serial, Cluster, Connection, Options, CALM};
+use super::{assert_closed, listen};
+use cluster::{
+    seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, Setup, CALM, PATIENCE,
+};
 use std::time::Duration;
 
 /// Node 0 leads.
 fn start(size: usize, settings: &[&str]) -> Cluster {
     let module_arguments = CALM.iter().chain(settings).map(|it| it.to_string()).collect();
     Cluster::start_with(&Options { size, proxied: true, module_arguments, ..Options::default() })
+}
+
+fn start_gateway(cluster: &Cluster) -> Server {
+    let module = Some(vec![
+        "gateway=yes".into(),
+        format!("seeds=127.0.0.1:{}", cluster.port(0)),
+        "leader-wait-ms=60000".into(),
+    ]);
+    let gateway = Server::start(Setup { module, ..Setup::with_module() });
+    wait_for("the gateway", PATIENCE, || {
+        gateway.connect().run("RAFT.HEALTH").text().contains("ready") && gateway.field("raft_state") == "up"
+    });
+    gateway
+}
+
+/// Group `a` with one node, group `b` with two, and a gateway to `b`. Returns the ports of `b` and of its gateway too.
+fn start_groups() -> (Deployment, Server, [u16; 3]) {
+    let groups = [Cluster::start(1), start(2, &["follower-proxy=yes"])];
+    let gateway = start_gateway(&groups[1]);
+    let ports = [groups[1].port(0), groups[1].port(1), gateway.port()];
+    (Deployment::of(groups.into()), gateway, ports)
 }
 
 fn next_message(subscriber: &mut Connection) -> String {
@@ -34,8 +57,72 @@ fn only_a_plain_publish_at_the_leader_is_answered_before_its_commit() {
     assert_eq!(early, [None, None]);
     cluster.proxy().heal_all();
     for mut publisher in [forwarded, queued] {
-        publisher.set_timeout(cluster::PATIENCE).unwrap();
+        publisher.set_timeout(PATIENCE).unwrap();
         assert_eq!(publisher.receive().unwrap().text(), "1");
     }
     assert_eq!([(); 3].map(|()| next_message(&mut subscriber)), ["forwarded", "plain", "queued"]);
+}
+
+#[test]
+fn a_follower_that_skips_messages_by_a_snapshot_disconnects_its_subscribers() {
+    let _serial = serial(seconds(240));
+    let cluster = start(3, &["log-keep-size=0"]);
+    let subscriber = listen(cluster.port(2), &["SUBSCRIBE news"]);
+    cluster.isolate(&cluster.ids(), 2, Fault::Cut);
+    let mut client = listen(cluster.port(0), &["SET k 1", "PUBLISH news missed", "SET k 2"]);
+    wait_for("a compacted log", PATIENCE, || client.run("RAFT.DEBUG COMPACT").is_ok());
+    cluster.proxy().heal_all();
+    assert_closed(subscriber, "the subscriber");
+}
+
+#[test]
+fn a_group_that_has_left_disconnects_subscribers_and_redirects_messages() {
+    let _serial = serial(seconds(240));
+    let (deployment, _gateway, ports) = start_groups();
+    let subscribers = ports.map(|port| listen(port, &["SSUBSCRIBE news"]));
+    deployment.order(1, "RAFT.GROUP LEAVE");
+    subscribers.into_iter().for_each(|it| assert_closed(it, "a subscriber"));
+    for node in 0..2 {
+        let mut client = deployment.groups[1].connect(node);
+        let reply = client.run("PUBLISH news m");
+        assert_eq!(reply.text(), format!("MOVED 5161 127.0.0.1:{}", deployment.groups[0].port(0)));
+        assert!(client.run("EVAL redis.call('publish','news','m') 0").is_error("ERR"));
+        assert!(client.run("SUBSCRIBE news").is_error("CLUSTERDOWN this group has left"));
+        assert_closed(client, "a new subscriber");
+    }
+}
+
+#[test]
+fn subscribers_are_disconnected_if_the_leader_of_another_group_dies_with_their_messages() {
+    let _serial = serial(seconds(240));
+    let (mut deployment, _gateway, ports) = start_groups();
+    let mut subscribers = ports.map(|port| listen(port, &["SUBSCRIBE news"]));
+    for forged in ["SPUBLISH __raft_slots__ m", "EVAL redis.call('spublish','__raft_slots__','m') 0"] {
+        assert!(deployment.run(1, forged).is_error("ERR groups use the shard channel"));
+    }
+    deployment.order(0, "PUBLISH news first");
+    subscribers.iter_mut().for_each(|it| assert_eq!(next_message(it), "first"));
+    deployment.groups[1].server(0).pause();
+    deployment.order(0, "EVAL redis.call('publish','news','lost') 0");
+    deployment.groups[0].kill(0);
+    deployment.groups[1].server(0).resume();
+    deployment.groups[0].restart(0);
+    subscribers.into_iter().for_each(|it| assert_closed(it, "a subscriber"));
+}
+
+#[test]
+fn a_new_subscriber_gets_no_message_that_its_node_has_answered_before() {
+    let _serial = serial(seconds(240));
+    let cluster = start(2, &["follower-proxy=yes", "leader-wait-ms=60000"]);
+    let gateway = start_gateway(&cluster);
+    for port in [cluster.port(1), gateway.port()].repeat(10) {
+        let (mut publisher, mut subscriber) = (listen(port, &[]), listen(port, &["PING"]));
+        let (channel, start) = (format!("at-{port}"), std::time::Instant::now());
+        publisher.run(&format!("PUBLISH {channel} old"));
+        // A node that lags by a second answers without having delivered the message.
+        let has_lagged = start.elapsed() >= seconds(1);
+        subscriber.run(&format!("SUBSCRIBE {channel}"));
+        publisher.run(&format!("PUBLISH {channel} new"));
+        assert!(next_message(&mut subscriber) == "new" || has_lagged, "at port {port}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Reads and writes the key of the map, and ends what a new map allows no longer.
 
 use super::hiding;
-use crate::redis::clients::{blocking, Serving};
+use crate::redis::clients::{blocking, listeners, Serving};
 use crate::redis::sys::api::{self, client_list, timers, Ctx, How};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
@@ -91,6 +91,12 @@ fn adopt(state: &'static Serving, map: Option<Result<Map, String>>, is_next: boo
         // A `FLUSHDB` beside the map would do this too, but Search drops its indexes when any database is flushed.
         timers::after(ctx, Duration::ZERO, |_| symbols::invalidate_all_keys());
     }
+    let has_left = slots.map().is_some_and(|map| map.own().has_left);
+    if has_left && !slots.checker.has_left() {
+        listeners::disconnect_subscribers(state);
+    }
+    slots.checker.set_has_left(has_left);
+    state.bridge.group_messages.set_membership(slots.is_group(), has_left);
     hiding::adopt(state);
     if !was_group {
         close_other_databases(state);

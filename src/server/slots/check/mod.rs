@@ -82,6 +82,8 @@ pub struct Checker {
     rules: Cell<SlotRules>,
     /// The cluster is to become a group by itself, and serves no key before.
     awaits_map: Cell<bool>,
+    /// The group has left its deployment, so it exchanges no messages with the others.
+    has_left: Cell<bool>,
     layout: RefCell<Option<Layout>>,
     /// The slot of the last script or transaction that has begun.
     declared: Cell<Span>,
@@ -96,6 +98,14 @@ impl Checker {
 
     pub fn is_group(&self) -> bool {
         self.layout.borrow().is_some()
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.has_left.get()
+    }
+
+    pub fn set_has_left(&self, has_left: bool) {
+        self.has_left.set(has_left);
     }
 
     pub fn breaches(&self, breach: Breach) -> u64 {
@@ -213,6 +223,7 @@ impl Checker {
         let breach = breach_of(command).or(is_crossing.then_some(Breach::CrossSlot));
         self.judge(breach, counts)?;
         self.admit(span)?;
+        self.admit_message(command)?;
         self.over_all_keys(known, queued.is_some())
     }
 
@@ -241,8 +252,18 @@ impl Checker {
         self.each_key(command)
     }
 
+    /// A group that has left or is suspended passes no message on. It treats the channel like a key, which it does not serve.
+    #[inline]
+    fn admit_message(&self, command: &impl Command) -> Result<(), Stop> {
+        let is_apart = || self.has_left() || self.is_group() && self.standing(0) == Standing::Suspended;
+        if command.known().class != Class::Publish || !is_apart() {
+            return Ok(());
+        }
+        self.admit(command.words().get(1).map_or(Span::Empty, |channel| Span::of_key(channel)))
+    }
+
     fn each_key(&self, command: &impl Command) -> CheckOutcome {
-        let mut result = Ok(());
+        let mut result = self.admit_message(command);
         command.for_each_key(|key| result = result.and(self.admit(Span::of_key(key))));
         result.and_then(|()| self.over_all_keys(command.known(), false))
     }
