@@ -563,8 +563,11 @@ impl<H: Handles> Follower<H> {
             let is_behind = client.waiting_reports > 0;
             let invalidates = matches!(&report.outcome, BatchOutcome::Replies(replies) if host.is(Fact::HasTrackers)
                 && (is_behind || client.pipeline.commands().take(replies.len()).any(|command| command.notes.writes)));
-            let publishes = is_behind || last_message(client, &report.outcome).is_some();
-            let barrier = ((invalidates || publishes) && keeps_up(&host.status())).then(|| host.ask_for_barrier()).flatten();
+            // Behind a waiting report, the positions of these replies in the pipeline are not known yet.
+            let publishes = is_behind && matches!(report.outcome, BatchOutcome::Replies(_))
+                || last_message(client, &report.outcome).is_some();
+            let barrier =
+                ((invalidates || publishes) && keeps_up(&host.status())).then(|| host.ask_for_barrier()).flatten();
             if barrier.is_none() && !is_behind && !(publishes && host.status().gateway.is_some()) {
                 return self.conclude(host, client, report.outcome);
             }
