@@ -182,7 +182,7 @@ mod tests {
             News { secret: SecretNews::Is([1; 32]), ..news(5, 3, 10) },
             Listens::Messages,
         );
-        assert!(matches!(effects.to_main[..], [ToMain::Sharing(_), ToMain::LeaderChanged]));
+        assert!(matches!(effects.to_main[..], [ToMain::Sharing(_), ToMain::Heard(_), ToMain::LeaderChanged]));
         assert_eq!((effects.identity.unwrap().secret, knowledge.question().next), ([1; 32], 10));
         knowledge
     }
