@@ -7,4 +7,5 @@ pub mod options;
 pub mod removed_commands;
 pub mod rewritten_config;
 pub mod saved_files;
+pub mod secret_arguments;
 pub mod staged_settings;

@@ -26,6 +26,11 @@ pub enum OptionError {
     NotText { position: usize },
     #[error("unknown module argument '{name}'{}", suggestion(.similar))]
     Unknown { name: String, similar: Option<&'static str> },
+    #[error(
+        "module argument {position} is unknown, and is not shown as it may be part of a password: put a value with blanks \
+         in quotes"
+    )]
+    AfterPassword { position: usize },
     #[error("module argument {name} has no value: write {name}=value, where value is {expected}")]
     NoValue { name: &'static str, expected: String },
     #[error("module argument {name} is given twice")]
@@ -60,15 +65,16 @@ impl Arguments {
                 Some((key, value)) => (key, Some(value)),
                 None => (argument, None),
             };
-            let setting = match find(key)? {
-                Found::Setting(setting) => setting,
-                Found::Foreign(name) => {
-                    parsed.foreign.push(name);
-                    position +=
-                        1 + usize::from(inline.is_none() && !is_argument(arguments.get(position + 1)));
-                    continue;
-                }
-            };
+            let setting =
+                match find(key).map_err(|error| hide_after_password(error, &arguments[..position]))? {
+                    Found::Setting(setting) => setting,
+                    Found::Foreign(name) => {
+                        parsed.foreign.push(name);
+                        position +=
+                            1 + usize::from(inline.is_none() && !is_argument(arguments.get(position + 1)));
+                        continue;
+                    }
+                };
             position += 1;
             let value = match inline {
                 Some(value) => value,
@@ -137,6 +143,22 @@ fn find(key: &str) -> Result<Found, OptionError> {
         name: shortened(&without_password(key)),
         similar: most_similar(name),
     })
+}
+
+/// Whether `key` names a setting whose value is never shown.
+pub(super) fn is_secret(key: &[u8]) -> bool {
+    matches!(std::str::from_utf8(key).map(find), Ok(Ok(Found::Setting(setting))) if setting.hidden)
+}
+
+/// An unknown word behind a password may be the rest of that password, unless it resembles the name of a setting.
+fn hide_after_password<A: AsRef<[u8]>>(error: OptionError, before: &[A]) -> OptionError {
+    let names_secret = |word: &A| word.as_ref().split(|byte| *byte == b'=').next().is_some_and(is_secret);
+    match error {
+        OptionError::Unknown { similar: None, .. } if before.iter().rev().take(2).any(names_secret) => {
+            OptionError::AfterPassword { position: before.len() + 1 }
+        }
+        error => error,
+    }
 }
 
 /// Checks the name of a server setting that begins with `raft.`. Returns a message for the operator if it is unknown.

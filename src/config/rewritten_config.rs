@@ -148,15 +148,20 @@ impl Files<'_> {
     }
 }
 
-/// The value as one word of a configuration file.
-fn written(setting: &Setting, value: &Value) -> String {
+/// The text as one word of a configuration file.
+pub(super) fn quoted(text: &str) -> String {
     let escaped = |letter: char| match letter {
         '"' | '\\' => format!("\\{letter}"),
         _ if letter.is_ascii_control() => format!("\\x{:02x}", letter as u8),
         _ => letter.into(),
     };
+    format!("\"{}\"", text.chars().map(escaped).collect::<String>())
+}
+
+/// The value as one word of a configuration file.
+fn written(setting: &Setting, value: &Value) -> String {
     match (setting.kind, value) {
-        (_, Value::Text(text)) => format!("\"{}\"", text.chars().map(escaped).collect::<String>()),
+        (_, Value::Text(text)) => quoted(text),
         (Kind::Enum { names, .. }, Value::Choice(choice)) => names[*choice].into(),
         (Kind::Number { unit, .. }, Value::Number(number)) => unit.shown(*number),
         _ => value.to_string(),

@@ -5,6 +5,7 @@
 //! again, and the next start grants them anew.
 
 use crate::config::config_lines::unquoted_number;
+use crate::config::secret_arguments::unmasked_file;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -30,12 +31,13 @@ pub struct OwnLine {
 }
 
 /// Rewrites the file without the rights to the wrappers and without duplicate `loadmodule` lines for this module.
-/// Times and sizes lose the quotes that the server has put around them.
-pub fn clean(path: &Path, module: Option<&OwnLine>) -> io::Result<()> {
+/// Times and sizes lose the quotes that the server has put around them. `password` is the one of the module's arguments.
+pub fn clean(path: &Path, module: Option<&OwnLine>, password: &str) -> io::Result<()> {
     let text = fs::read(path)?;
-    match cleaned(&text, module) {
-        Some(cleaned) => replace(path, &cleaned),
-        None => Ok(()),
+    let corrected = unmasked_file(cleaned(&text, module).as_ref().unwrap_or(&text), password);
+    match corrected == text {
+        true => Ok(()),
+        false => replace(path, &corrected),
     }
 }
 
@@ -136,7 +138,7 @@ mod tests {
         let path = home.path().join("users.acl");
         fs::write(&path, "user a on +raft +get\n").expect("written");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("permissions");
-        clean(&path, None).expect("a file that can be written");
+        clean(&path, None, "").expect("a file that can be written");
         assert_eq!(fs::read_to_string(&path).expect("it is there"), "user a on +get\n");
         assert_eq!(fs::metadata(&path).expect("it is there").permissions().mode() & 0o777, 0o640);
         assert_eq!(fs::read_dir(home.path()).expect("a directory").count(), 1);

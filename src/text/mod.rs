@@ -13,10 +13,16 @@ pub fn echo(word: impl AsRef<[u8]>) -> String {
 }
 
 /// Like [`echo`] for the text of a file or setting, where a stray quote or tab must be seen: it is escaped.
+///
+/// A wrong quote or separator can put a password into any name or value, so the text ends at `cluster-password`.
 pub fn shortened(text: &str) -> String {
-    let mut letters = text.escape_debug();
+    const SECRET: &str = "cluster-password";
+    let lower = text.to_ascii_lowercase();
+    let mut ends = lower.match_indices(SECRET).map(|(at, _)| at + SECRET.len());
+    let end = ends.find(|end| !lower[*end..].starts_with("-f")).unwrap_or(text.len());
+    let mut letters = text[..end].escape_debug();
     let mut shown: String = letters.by_ref().take(MAX_ECHO_CHARS).collect();
-    if letters.next().is_some() {
+    if letters.next().is_some() || end < text.len() {
         shown.push_str("..");
     }
     shown

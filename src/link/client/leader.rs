@@ -175,6 +175,7 @@ impl<R: Route> LeaderClient<R> {
                 .receive(timeout, self.timeouts.poll, &|| self.route.still_leads(node))
                 .map_err(lost)?;
             if let Reply::Error(reply) = &last {
+                let reply = if *is_logged_in { reply } else { super::without_arguments(reply) };
                 let mut error = self.route.refused(node, reply);
                 if !unanswered.is_empty() {
                     error.executed = Executed::Unknown; // the reply is that of an earlier command

@@ -1,6 +1,7 @@
 //! Acts on mistakes in the settings that the server lets pass, and that earlier releases let pass too.
 
 use crate::config::ignored_commands;
+use crate::config::secret_arguments::MASK;
 use crate::model::settings::Settings;
 use crate::redis::sys::api::Ctx;
 
@@ -15,6 +16,10 @@ pub fn at_load(
         mistakes.extend(check_ignored(ctx, &settings.ignored_commands).err());
         list_ignored(ctx, settings);
     }
+    if settings.cluster_password == MASK {
+        mistakes
+            .push(format!("cluster-password is {MASK}, as MODULE LIST shows it: write the password there"));
+    }
     mistakes.extend(settings.credentials().err());
     if !has_log && !mistakes.is_empty() {
         return Err(mistakes.join("; "));
@@ -28,6 +33,11 @@ pub fn check_ignored(ctx: &Ctx, text: &str) -> Result<(), String> {
 }
 
 pub fn list_ignored(ctx: &Ctx, settings: &Settings) {
+    if settings.gateway {
+        return log::warn!(
+            "raft.ignored-commands has no effect on a gateway, which has no dataset to run them on"
+        );
+    }
     match ctx.call(&["COMMAND"]) {
         Ok(reply) => {
             log::info!("{}", ignored_commands::describe(&settings.ignored_commands, &reply.to_reply()))

@@ -2,6 +2,7 @@
 
 use crate::config::rewritten_config::Files;
 use crate::config::saved_files::{clean, own_rules, replace, OwnLine, GRANTED};
+use crate::config::secret_arguments::MASK;
 use crate::redis::config::{config_file, module_settings, server_settings};
 use crate::redis::sys::api::{Ctx, Done, How, Str};
 use crate::resp::Reply;
@@ -21,7 +22,16 @@ pub fn save(ctx: &Ctx, command: &[&Str]) -> Done {
             false => ctx.config_get("aclfile").ok().map(PathBuf::from),
         };
         let module = if is_config { own_line(ctx) } else { None };
-        if let Some((path, Err(error))) = path.as_ref().map(|path| (path, clean(path, module.as_ref()))) {
+        let password = module_settings::given().cluster_password;
+        if let Some((path, Err(error))) =
+            path.as_ref().map(|path| (path, clean(path, module.as_ref(), &password)))
+        {
+            if is_config && !password.is_empty() {
+                return ctx.reply_error(&format!(
+                    "ERR {} has {MASK} in place of the argument cluster-password ({error}): run CONFIG REWRITE again",
+                    path.display()
+                ));
+            }
             log::warn!(
                 "{} has users with {}, which a server without this module does not know: take that out before such a server \
                  reads it ({error})",

@@ -107,7 +107,7 @@ impl OwnedStr {
 
     /// # Safety
     /// `pointer` is null, or a string as for [`Str::at`] that the caller must free.
-    pub(super) unsafe fn own(pointer: *mut RedisModuleString) -> Option<OwnedStr> {
+    pub(in crate::redis::sys) unsafe fn own(pointer: *mut RedisModuleString) -> Option<OwnedStr> {
         NonNull::new(pointer).map(OwnedStr)
     }
 

@@ -1,7 +1,8 @@
 //! The two functions that the server looks up in the module's file.
 
+use crate::config::secret_arguments::masks;
 use crate::redis::sys::api::logger::{self, log_line};
-use crate::redis::sys::api::{info, Ctx, Str, ERR, OK};
+use crate::redis::sys::api::{info, Ctx, OwnedStr, Str, ERR, OK};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use std::ffi::{c_int, CStr};
 
@@ -37,7 +38,9 @@ pub unsafe fn on_load(
     };
     let failure = if init(c"raft") {
         logger::install();
-        let Err(reason) = Str::with_all(argv, argc, |words| load(Ctx::enter(ctx), words)) else { return OK };
+        let result = Str::with_all(argv, argc, |words| load(Ctx::enter(ctx), words));
+        mask_passwords(argv, argc);
+        let Err(reason) = result else { return OK };
         format!("raft cannot be loaded: {}", reason.replace(['\r', '\n'], " "))
     } else if info::is_starting(Ctx::enter(ctx))
         && [c"raft-again", c"raft-again-2", c"raft-again-3"].into_iter().any(init)
@@ -49,12 +52,24 @@ pub unsafe fn on_load(
             "loadmodule stands more than once for raft, in the configuration file, one that it includes, or on the command \
              line: the first one counts, take the others out",
         );
+        mask_passwords(argv, argc);
         return OK;
     } else {
         "raft is loaded already: take the other loadmodule out".into()
     };
     log_line(c"warning", &failure);
     ERR
+}
+
+/// The server takes the arguments that it keeps from `argv` after the load function has returned.
+///
+/// # Safety
+/// `argv` has `argc` strings, holds one reference to each, and none of them is borrowed.
+unsafe fn mask_passwords(argv: *mut *mut RedisModuleString, argc: c_int) {
+    let find = |words: &[&Str]| masks(&Vec::from_iter(words.iter().map(|word| word.bytes())));
+    for (position, mask) in Str::with_all(argv, argc, find) {
+        drop(OwnedStr::own(argv.add(position).replace(OwnedStr::new(mask).share())));
+    }
 }
 
 /// Refuses `MODULE UNLOAD`: the server would keep accepting writes without replicating them.
