@@ -6,8 +6,8 @@ need shellcheck:shellcheck
 python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
 
 tools="$PWD/target/lint/scripts"
-[ -x "$tools/bin/mypy" ] || PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check \
-    --target "$tools" mypy==2.5.0 py-rattler==0.30.0 ruff==0.17.8
+[ -x "$tools/bin/tclint" ] || PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check \
+    --upgrade --target "$tools" mypy==2.5.0 py-rattler==0.30.0 ruff==0.17.8 tclint==0.9.0
 export PATH="$tools/bin:$PATH" PYTHONPATH="$tools"
 
 workflows="$PWD/target/lint/workflows"
@@ -15,7 +15,8 @@ workflows="$PWD/target/lint/workflows"
 "$workflows/bin/actionlint" .github/workflows/*.yml
 
 shellcheck --exclude SC1091,SC2034 .ci/run scripts/{apps,bootstrap,demo,dependencies,figures,from-conda,large,lint-scripts}.sh \
-    scripts/{manual,matrix,oldest-rust,put-figures,release,rustc-wrapper,test,upgrade}.sh packaging/entrypoint.sh
+    scripts/{manual,matrix,oldest-rust,put-figures,redis-suite,release,rustc-wrapper,test,upgrade}.sh packaging/entrypoint.sh
 ruff check --quiet --no-cache scripts examples/pytest
 mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/*.py
+tclint --style-line-length 130 tests/suite
 echo "the scripts pass their lints"

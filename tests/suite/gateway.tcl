@@ -1,0 +1,72 @@
+# Loaded into Redis' own suite by scripts/redis-suite.sh, when the server under test is a gateway.
+#
+# The tests configure and inspect the server that holds their data: they choose encodings by CONFIG SET, count blocked
+# clients by INFO, and detect a busy script by PING. On a gateway these commands are about the gateway. So they go to the
+# leader, as an operator would send them. Data commands, and all commands of a transaction, go to the gateway alone.
+
+namespace eval gateway {
+    # The connection to the leader, once it is open.
+    variable leader {}
+    # By connection: the selected database, and whether a transaction is open.
+    variable database
+    variable is_queuing
+}
+
+# Returns who gets the command: gateway, leader or both.
+proc gateway::recipient {name first} {
+    switch -glob -- [string tolower "$name $first"] {
+        "debug log" - "debug protocol" - "debug replybuffer" { return gateway }
+        "debug *" - "info *" - "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
+        "config set" - "config resetstat" - "acl setuser" - "acl deluser" - "ping " { return both }
+        default { return gateway }
+    }
+}
+
+proc gateway::ask_leader {id name arguments} {
+    variable leader
+    variable database
+    if {$leader eq {}} {
+        set leader [string map {::redis::redisHandle {}} [redis 127.0.0.1 $::env(LEADER_PORT)]]
+    }
+    if {[string equal -nocase $name debug]} {
+        ::redis::send_unchanged $leader select [expr {[info exists database($id)] ? $database($id) : 0}]
+    }
+    set reply [::redis::send_unchanged $leader $name $arguments]
+    if {[string equal -nocase $name info]} {
+        regsub {\nblocked_clients:\d+} $reply "\nblocked_clients:[count_blocked]" reply
+    }
+    return $reply
+}
+
+# The leader's own count includes the connection on which the gateway waits for news.
+proc gateway::count_blocked {} {
+    variable leader
+    regexp -all -line -nocase { flags=\w*b.* cmd=(?!raft\.tap)} [::redis::send_unchanged $leader client list]
+}
+
+proc gateway::send {id name arguments} {
+    variable database
+    variable is_queuing
+    switch -- [string tolower $name] {
+        select { set database($id) [lindex $arguments 0] }
+        multi { set is_queuing($id) 1 }
+        exec - discard - reset { unset -nocomplain is_queuing($id) }
+    }
+    set recipient [recipient $name [string range [lindex $arguments 0] 0 20]]
+    set is_pipelined [expr {$::redis::deferred($id) && ![string equal -nocase $name config]}]
+    if {$recipient eq "gateway" || $is_pipelined || [info exists is_queuing($id)]} {
+        return [::redis::send_unchanged $id $name $arguments]
+    }
+    if {$recipient eq "leader"} {
+        return [ask_leader $id $name $arguments]
+    }
+    set reply [::redis::send_unchanged $id $name $arguments]
+    # The suite writes back all settings that it has read from the gateway.
+    if {![regexp {^(raft\..*|port)$} [lindex $arguments 1]]} {
+        ask_leader $id $name $arguments
+    }
+    return $reply
+}
+
+rename ::redis::__dispatch__raw__ ::redis::send_unchanged
+interp alias {} ::redis::__dispatch__raw__ {} ::gateway::send

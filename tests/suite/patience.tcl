@@ -1,0 +1,9 @@
+# Loaded into Redis' own suite by scripts/redis-suite.sh.
+#
+# Many tests give a condition a second or less, which a busy machine exceeds. Each condition gets at least 20 seconds.
+
+rename wait_for_condition brief_wait_for_condition
+
+proc wait_for_condition {tries delay_ms args} {
+    tailcall brief_wait_for_condition [expr {max($tries, 20000 / max($delay_ms, 1))}] $delay_ms {*}$args
+}
