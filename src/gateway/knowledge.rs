@@ -9,6 +9,7 @@ use crate::limits::Secret;
 use crate::link::PeerIdentity;
 use crate::model::bridge::ToMain;
 use crate::model::receipts::Logged;
+use crate::model::server_description::ServerDescription;
 use crate::model::settings::check_cluster_name;
 use crate::model::shared_config::{ToServer, SWITCH};
 use crate::model::status::{GatewayStatus, State, Status};
@@ -45,6 +46,7 @@ pub struct Knowledge {
     is_leader_heard: bool,
     leader_changes: u64,
     failed: Vec<NodeId>,
+    server: Option<ServerDescription>,
 }
 
 impl Knowledge {
@@ -114,6 +116,10 @@ impl Knowledge {
             effects.logged = news.logged;
             effects.to_main.extend((!news.heard.is_empty()).then_some(ToMain::Heard(news.heard)));
         }
+        // A member that lags may not know yet that the cluster is one of several groups.
+        if self.server.is_none() || news.server.is_some() && self.is_sound(&news.outline) {
+            self.server = news.server;
+        }
         let before = self.heard_leader().cloned();
         self.take_outline(news.outline);
         if self.heard_leader() != before.as_ref() {
@@ -150,7 +156,11 @@ impl Knowledge {
             leader_gives_receipts: leader.is_some_and(|leader| leader.gives_receipts),
             shares_config: self.shares_users,
             leader_changes: self.leader_changes,
-            gateway: Some(GatewayStatus { failed: self.failed.clone(), ..gateway }),
+            gateway: Some(GatewayStatus {
+                failed: self.failed.clone(),
+                server: self.server.clone(),
+                ..gateway
+            }),
             ..Status::default()
         }
     }

@@ -15,6 +15,7 @@ pub mod node_role;
 pub mod origin;
 pub mod receipts;
 pub mod rollback;
+pub mod server_description;
 pub mod settings;
 pub mod setup;
 pub mod shared_config;

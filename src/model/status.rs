@@ -273,6 +273,8 @@ pub struct GatewayStatus {
     pub must_restart: bool,
     /// The members that do not answer the tapped one.
     pub failed: Vec<NodeId>,
+    /// The last description that a member has given of its server.
+    pub server: Option<super::server_description::ServerDescription>,
 }
 
 /// All that the raft thread publishes.

@@ -5,6 +5,7 @@
 
 use super::lapses::Lapse;
 use super::receipts::{Logged, Receipt};
+use super::server_description::ServerDescription;
 use super::shared_config::Change;
 use crate::consensus::{Index, NodeId, Term};
 use crate::limits::Secret;
@@ -180,6 +181,8 @@ pub struct News {
     pub heard: Vec<Heard>,
     /// What those entries say about the commands of the question's `origin`.
     pub logged: Vec<Logged>,
+    /// `None` from a witness, and from a member of release 0.4.
+    pub server: Option<ServerDescription>,
 }
 
 fn line(out: &mut Vec<u8>, name: &str, numbers: &[u64], words: &[&[u8]]) {
@@ -187,6 +190,18 @@ fn line(out: &mut Vec<u8>, name: &str, numbers: &[u64], words: &[&[u8]]) {
     resp::write_bulk(out, name.as_bytes());
     numbers.iter().for_each(|number| resp::write_bulk(out, number.to_string().as_bytes()));
     words.iter().for_each(|word| resp::write_bulk(out, word));
+}
+
+/// Adds [`News::server`] to an encoded answer.
+pub fn append_server(out: &mut Vec<u8>, server: &ServerDescription) {
+    let release = server.release.map(|release| release.to_string()).unwrap_or_default();
+    let modules = Vec::from_iter(server.modules.iter().map(String::as_str)).join(" ");
+    line(
+        out,
+        "SERVER",
+        &[server.databases, server.has_other_groups.into()],
+        &[release.as_bytes(), modules.as_bytes()],
+    );
 }
 
 impl News {
@@ -231,6 +246,7 @@ impl News {
                 Logged::Gap => line(&mut out, "GAP", &[], &[]),
             }
         }
+        self.server.iter().for_each(|server| append_server(&mut out, server));
         out
     }
 
@@ -286,6 +302,14 @@ impl News {
                 b"TERM" => news.logged.push(Logged::Term(line.number(1)?)),
                 b"SPLIT" => news.logged.push(Logged::Split { turn: line.number(1)?, is_over: flag(2)? }),
                 b"GAP" => news.logged.push(Logged::Gap),
+                b"SERVER" => {
+                    news.server = Some(ServerDescription {
+                        databases: line.number(1)?,
+                        has_other_groups: flag(2)?,
+                        release: text(3)?.parse().ok(),
+                        modules: text(4)?.split_whitespace().map(String::from).collect(),
+                    })
+                }
                 _ => {}
             }
         }
@@ -333,6 +357,12 @@ mod tests {
             users: Some(Change { version: 1, is_whole: true, ..Change::default() }),
             is_confirmed: true,
             next: 8,
+            server: Some(ServerDescription {
+                release: "valkey 9.1.0".parse().ok(),
+                databases: 1,
+                modules: ["bf".into(), "json".into()].into(),
+                has_other_groups: true,
+            }),
             logged: vec![
                 Logged::Term(3),
                 Logged::Receipt(Receipt {

@@ -7,7 +7,7 @@
 use crate::config::saved_files::GRANTED;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
-use crate::resp::Reply;
+use crate::server::tap_rights::{self, has_rule};
 
 /// Gives every user the rights of [`GRANTED`].
 pub fn grant(ctx: &Ctx) {
@@ -88,15 +88,15 @@ pub fn refusal_of_administrative(ctx: &Ctx, command: &[&Str]) -> Option<String> 
         [0, 1].map(|at| command.get(at).map_or(String::new(), |word| word.lossy().to_ascii_lowercase()));
     let rules = ctx.user_name().and_then(|user| ctx.call(&["ACL", "GETUSER", &user.lossy()]).ok());
     let named = [format!("+{name}"), format!("+{name}|{subcommand}")];
-    match rules.is_some_and(|rules| is_named(&rules.to_reply(), &named)) {
+    match rules.is_some_and(|rules| named.iter().any(|rule| has_rule(&rules.to_reply(), rule))) {
         true => None,
         false => Some(refusal.replace("'replicaof'", &format!("'{name}'"))),
     }
 }
 
-/// Whether the reply of `ACL GETUSER` contains one of `rules`. Only rules begin with `+` there.
-fn is_named(reply: &Reply, rules: &[String; 2]) -> bool {
-    let is_rule = |word: &str| rules.iter().any(|rule| word.eq_ignore_ascii_case(rule));
-    reply.elements().iter().any(|part| is_named(part, rules))
-        || reply.text().is_some_and(|text| text.split(' ').any(is_rule))
+/// Whether the module refuses `RAFT.TAP` to the user of this name, even if the server allows it.
+pub fn withholds_tap(ctx: &Ctx, name: &[u8]) -> bool {
+    let Some(user) = User::named(OwnedStr::new(name)) else { return false };
+    let may_join = OwnedStr::with(&tap_rights::JOIN, |command| user.may_run(ctx, command));
+    !tap_rights::may_tap(may_join, || Some(ctx.call(&[&b"ACL"[..], b"GETUSER", name]).ok()?.to_reply()))
 }

@@ -122,7 +122,9 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     create(ctx, c"RAFT.ACL", ANYTIME, |ctx, words| admin::acl::acl_command(ctx, get().admin, words))?;
     create(ctx, c"RAFT.SHUTDOWN", ANYTIME, |ctx, words| shutdown::shutdown_command(ctx, get().admin, words))?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
-    create(ctx, c"RAFT.FULL", flags, |ctx, _| ctx.reply_error(guests::REFUSAL))?;
+    create(ctx, c"RAFT.FULL", flags, |ctx, _| {
+        ctx.reply_error(get().serving.login_refusal.take().unwrap_or(guests::REFUSAL))
+    })?;
     create(ctx, c"RAFT.GUARDED", c"allow-stale allow-loading", |ctx, _| script::guarded_command(ctx))?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading";
     create(ctx, slots::inside::NAME, flags, |ctx, words| {

@@ -6,7 +6,7 @@ use crate::model::settings::Settings;
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{group_users, logins, restoring};
-use crate::redis::clients::{forwarding, gateway, guests, listeners, send_away, slots};
+use crate::redis::clients::{description, forwarding, gateway, guests, listeners, send_away, slots};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
@@ -33,6 +33,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         Event::BeforeSleep => output::sharing_pauses(|| end_turn(ctx, state)),
         Event::Cron => {
             listeners::look(ctx, state.serving);
+            description::compare(ctx, state.serving);
             health::watch_margin(&state.views);
             state.views.obstacles.look(ctx, state.admin);
             state.views.usage.look(ctx, &state.serving.bridge);
@@ -55,6 +56,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
                 .expect("the server lists its commands as it did before");
             state.serving.bridge.touched.add_foreign(table.foreign_names());
             state.serving.table.replace(table);
+            state.serving.description.modules_changed();
             rollback::examine(ctx, state.serving);
         }
         Event::ConfigChanged(names) => {
@@ -115,7 +117,10 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             roles.retire(&mut host);
             state.admin.sharing.leave(state.admin);
         }
-        ToMain::Sharing(message) => state.admin.sharing.handle(ctx, state.admin, message),
+        ToMain::Sharing(message) => {
+            description::check_early_clients(state.serving);
+            state.admin.sharing.handle(ctx, state.admin, message)
+        }
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
         ToMain::ReadStates { epoch, attempt, keys } => state.state_reader.ask(epoch, attempt, keys),
@@ -171,7 +176,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     thread_reads::end_turn();
     forwarding::mirror::end_turn(ctx, serving);
     handle_messages(ctx, state);
-    state.admin.readers.end_turn(&serving.roles);
+    state.admin.readers.end_turn(serving);
     serving.roles.end_turn(&mut Host { ctx, state });
     timers::turn(ctx);
     serving.forwarding.follower.end_turn(&mut forwarding::host(serving));

@@ -1,10 +1,12 @@
 //! The commands that the module refuses for every user, and why.
 
 use super::commands::Class;
+use super::gateway_rules::{member_server, needs_dataset};
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
 use crate::model::errors::{LOADING, NOT_SUPPORTED, REMOVED, WITNESS};
 use crate::model::status::Status;
+use crate::text::number;
 
 pub const GROUP_HAS_LEFT: &str =
     "CLUSTERDOWN this group has left its deployment, and gets no messages: subscribe at another group";
@@ -54,6 +56,8 @@ pub enum Fact {
     IsWitness,
     /// This server is a gateway, which hears of messages, and of no write.
     IsGateway,
+    /// This server is a gateway, and the members do not serve this database.
+    MembersLackDatabase(u64),
     /// Single keys are being rolled back, so the dataset is one that never existed.
     RollsBack,
     /// On a follower a pause would stop the feed, and Redis 7.0 would filter the postponed commands twice.
@@ -71,11 +75,15 @@ pub fn is_refused<'w>(
     let has = |at, wanted: &[u8]| word(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
     match class {
         Class::Replication => true,
+        Class::Debug if needs_dataset(word) => is(Fact::IsGateway),
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
         Class::Local if needs_the_log(word) && is(Fact::HasLeft) => true,
         Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
         Class::Local if beyond_gateway(word).is_some() && is(Fact::IsGateway) => true,
+        Class::Local if has(0, b"select") && is(Fact::IsGateway) => {
+            word(1).and_then(number).is_some_and(|database| is(Fact::MembersLackDatabase(database)))
+        }
         Class::Local if saves(word) => is(Fact::RollsBack),
         Class::Local if has(0, b"client") && has(1, b"pause") => !is(Fact::CanPause),
         Class::Local if has(0, b"client") && has(1, b"tracking") => {
@@ -99,7 +107,7 @@ fn beyond_gateway<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> Option
                 && !name.ends_with(b":expired")
                 && !name.ends_with(b":evicted")
     };
-    if saves(word) {
+    if needs_dataset(word) {
         Some("ERR this server is a gateway, and has no dataset: ask a member")
     } else if !begins_to_listen(word) {
         None
@@ -154,6 +162,7 @@ pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static 
         _ if status.node_role.is_witness && is_beyond_witness(|at| command.get(at).copied()) => WITNESS,
         b"save" | b"bgsave" => LOADING,
         b"subscribe" | b"psubscribe" | b"ssubscribe" => GROUP_HAS_LEFT,
+        b"select" if member_server(status).is_some() => "ERR DB index is out of range",
         b"debug" => {
             "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
         }

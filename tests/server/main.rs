@@ -74,6 +74,7 @@ mod rights;
 mod room;
 mod rotation;
 mod sandbox;
+mod secrets;
 mod seeds;
 mod sentinel;
 mod sharing;

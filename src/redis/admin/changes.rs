@@ -9,11 +9,11 @@ use crate::model::errors::LOADING;
 use crate::model::tap;
 use crate::redis::acl;
 use crate::redis::admin::{tickets, Admin};
-use crate::redis::clients::wait;
+use crate::redis::clients::{description, wait, Serving};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::placeholder;
-use crate::server::roles::Roles;
+use crate::server::tap_rights;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
@@ -34,11 +34,14 @@ impl Readers {
     }
 
     /// A hand-over needs a turn in which no client is woken. Busy readers would leave it none.
-    pub fn end_turn(&self, roles: &Roles) {
-        if roles.due_hand_over().is_none() {
+    pub fn end_turn(&self, state: &'static Serving) {
+        if state.roles.due_hand_over().is_none() {
             let is_group = self.is_group.get();
             for (blocked, outcome) in self.answered.take() {
-                blocked.wake(move |ctx, words| send(ctx, words, &outcome, is_group));
+                blocked.wake(move |ctx, words| match outcome {
+                    ChangesOutcome::News(news) => send_news(ctx, state, words, news, is_group),
+                    outcome => send(ctx, words, &outcome, is_group),
+                });
             }
         }
     }
@@ -65,6 +68,10 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 }
 
 pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    // Later calls are checked when they are answered.
+    if !state.readers.calls.borrow().contains_key(&ctx.client_id()) && withholds_tap(ctx) {
+        return ctx.reply_error(tap_rights::REFUSAL);
+    }
     match tap::Question::decode(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
         Some(question) => ask(ctx, state, words, |call| ToNode::Tap(call, question)),
         None => ctx.reply_error("ERR RAFT.TAP is for gateways: programs read the log by RAFT.CHANGES"),
@@ -89,6 +96,21 @@ fn ask(ctx: &Ctx, state: &'static Admin, words: &[&Str], request: impl FnOnce(Ca
     state.readers.calls.borrow_mut().insert(call.client, (call, blocked));
     state.serving.bridge.tell_raft(request(call));
     Done
+}
+
+fn withholds_tap(ctx: &Ctx) -> bool {
+    ctx.user_name().is_some_and(|name| acl::withholds_tap(ctx, name.bytes()))
+}
+
+/// Adds what only the main thread knows. A witness has no map of slots, so it does not describe its server.
+fn send_news(ctx: &Ctx, state: &Serving, words: &[&Str], mut news: Vec<u8>, is_group: bool) -> Done {
+    if withholds_tap(ctx) {
+        return ctx.reply_error(tap_rights::REFUSAL);
+    }
+    if !state.bridge.status().node_role.is_witness {
+        tap::append_server(&mut news, &description::of_this_server(ctx, state));
+    }
+    send(ctx, words, &ChangesOutcome::News(news), is_group)
 }
 
 /// The user may have lost its right while it waited (E2).

@@ -7,17 +7,18 @@ use crate::redis::admin::Admin;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{self, client_list, timers, Ctx, OwnedStr};
+use crate::redis::sys::api::{self, client_list, timers, Ctx, OwnedStr, Str};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
+use crate::server::gateway_rules;
 use crate::server::shared_config::logins::{Attempt, Connections};
 use crate::server::shared_config::Local;
 use std::cell::RefCell;
 use std::time::Duration;
 
 /// Takes the place of the name of each further command of a client whose login has ended.
-const ENDED: &str = "the cluster's users do not allow this login";
+pub const ENDED: &str = "the cluster's users do not allow this login";
 /// The commands that bring a node or a group into a cluster whose users may end their own connection.
 const JOINING_COMMANDS: [&str; 2] = ["raft.cluster", "raft.group"];
 const POLL: Duration = Duration::from_millis(10);
@@ -49,7 +50,7 @@ pub fn connected(state: &Serving, client: u64) {
     state.logins.borrow_mut().connected(client, state.may_share_users());
 }
 
-/// Notes a client's command before the server runs it. Returns whether it was replaced by a refusal.
+/// Notes a client's command before the server runs it. Returns whether it must be refused with [`ENDED`].
 #[inline(always)]
 pub fn refuse_or_note(state: &Serving, command: &Filtered, name: &[u8]) -> bool {
     (Attempt::is_made_by(name) || !state.logins.borrow().are_confirmed()) && is_refused(state, command, name)
@@ -63,7 +64,6 @@ fn is_refused(state: &Serving, command: &Filtered, name: &[u8]) -> bool {
     let Some(client) = command.sender().map(output::Client::id) else { return false };
     let mut logins = state.logins.borrow_mut();
     if logins.has_ended(client) {
-        command.insert(0, &OwnedStr::new(ENDED));
         return true;
     }
     logins.sends(state, client, name);
@@ -71,6 +71,18 @@ fn is_refused(state: &Serving, command: &Filtered, name: &[u8]) -> bool {
         logins.attempts(state, client, &attempt, state.may_share_users());
     }
     false
+}
+
+/// Whether this server is a gateway that cannot judge the password of an `AUTH` or `HELLO`. Keeps the error for the wrapper.
+pub fn cannot_judge(ctx: &Ctx, state: &Admin, command: &[&Str]) -> bool {
+    if state.serving.gateway.is_none() {
+        return false;
+    }
+    let words: Vec<_> = command.iter().map(|word| word.bytes()).collect();
+    let (status, server) = (state.serving.bridge.status(), ThisServer { ctx, state });
+    let refusal = gateway_rules::refusal_of_login(&words, &status, &state.sharing.local(), &server);
+    state.serving.login_refusal.set(refusal);
+    refusal.is_some()
 }
 
 /// Asks the raft thread about the logins of this turn.

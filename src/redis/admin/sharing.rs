@@ -117,6 +117,11 @@ impl Sharing {
         self.local.borrow().state().is_on()
     }
 
+    /// `false` while the users are being changed, when another module may ask for `INFO`.
+    pub fn refuses_any_user(&self) -> bool {
+        self.local.try_borrow().is_ok_and(|local| local.refuses_any_user())
+    }
+
     pub fn checked_rights(&self, user: &[u8]) -> Option<CheckedRights> {
         self.local.borrow().checked_rights(user)
     }

@@ -9,8 +9,8 @@ use crate::model::touched::name_of;
 use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::{
-    blocking, calls, facts, foreign, forwarding, lone_multi, once, redirect, slots, tracking, transactions,
-    wait, wind_down, Serving,
+    blocking, calls, description, facts, foreign, forwarding, lone_multi, once, redirect, slots, tracking,
+    transactions, wait, wind_down, Serving,
 };
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
@@ -24,12 +24,17 @@ use crate::server::gate::Shows;
 
 use crate::text::echo;
 pub fn raft_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
-    if words.get(1).is_some_and(|word| word.bytes().eq_ignore_ascii_case(b"migrate")) {
+    let name = words.get(1).map_or(&[][..], |word| word.bytes());
+    if name.eq_ignore_ascii_case(b"migrate") {
         hide_password(ctx, words);
+    } else if name.eq_ignore_ascii_case(b"config") || name.eq_ignore_ascii_case(b"acl") {
+        // A forwarded transaction wraps these too, and they may carry passwords.
+        (3..words.len()).for_each(|position| ctx.redact(position));
     }
     let (follower, command) = (&state.forwarding.follower, &words[1..]);
     let bytes = command.iter().map(|word| word.bytes());
-    if follower.accept_in_burst(|| ctx.client_id(), bytes, |user| user.may_run(ctx, command)) {
+    let is_whole = || description::refusal_of_partial(ctx, state, command).is_none();
+    if follower.accept_in_burst(|| ctx.client_id(), bytes, |user| user.may_run(ctx, command) && is_whole()) {
         return Done;
     }
     run(ctx, state, words, wait::Attempt::First)

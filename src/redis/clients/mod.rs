@@ -3,6 +3,7 @@
 pub mod blocking;
 pub mod calls;
 pub mod data;
+pub mod description;
 pub mod effect;
 mod facts;
 pub mod follower_reads;
@@ -56,6 +57,8 @@ pub struct Serving {
     pub clients: Clients,
     pub guests: Guests,
     pub logins: RefCell<Logins>,
+    /// The error for the login that the filter has just wrapped.
+    pub login_refusal: Cell<Option<&'static str>>,
     /// The server has the cluster's users, or knows that they will come.
     pub shares_users: Cell<bool>,
     pub waiters: wait::Waiters,
@@ -65,6 +68,7 @@ pub struct Serving {
     pub forwarding: Forwarding<forwarding::Real>,
     /// `None` unless this server is a gateway.
     pub gateway: Option<gateway::Subscribers>,
+    pub description: description::Description,
     pub mirror: forwarding::mirror::Mirror,
     pub blocking: blocking::Blocking,
     pub pause: pause::Pause,
@@ -109,6 +113,7 @@ impl Serving {
             clients: Default::default(),
             guests: Default::default(),
             logins: Default::default(),
+            login_refusal: Default::default(),
             shares_users: Default::default(),
             waiters: Default::default(),
             wind_down: Default::default(),
@@ -116,6 +121,7 @@ impl Serving {
             transactions: Default::default(),
             forwarding: Default::default(),
             gateway,
+            description: Default::default(),
             mirror: Default::default(),
             blocking: Default::default(),
             pause: Default::default(),
@@ -185,6 +191,7 @@ impl Serving {
     pub fn forget(&'static self, client: u64) {
         self.clients.forget(client);
         self.guests.forget(client);
+        self.description.forget(client);
         self.gateway.iter().for_each(|subscribers| subscribers.forget(client));
         self.logins.borrow_mut().forget(client);
         self.pause.forget(client);

@@ -7,7 +7,8 @@ use crate::redis::sys::internals::command_flags;
 use crate::server::commands::{renamed, CommandTable};
 
 pub fn read(ctx: &Ctx, settings: &Settings) -> Result<CommandTable, String> {
-    let ignored = ignored_commands::listed(&settings.ignored_commands);
+    // A gateway would run them on its empty dataset.
+    let ignored = ignored_commands::listed(if settings.gateway { "" } else { &settings.ignored_commands });
     let mut commands = ctx.call(&["COMMAND"])?.to_reply();
     command_flags::complete(&mut commands)?;
     let mut table = CommandTable::parse(&commands, &ignored).map_err(|error| error.to_string())?;

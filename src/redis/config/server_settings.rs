@@ -5,6 +5,7 @@ use crate::redis::config::{descriptors, module_settings, removed};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::notifications;
 use crate::redis::sys::process::{crash, signals};
+use crate::server::gateway_rules::{without_save, SHUTDOWN_SETTINGS};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::OnceLock;
@@ -90,8 +91,19 @@ pub fn take_over(ctx: &Ctx) {
             log::debug!("{name} is '{value}' while this node is in a cluster: {reason}");
         }
     }
+    keep_gateway_from_saving(ctx);
     KEEPS.store(kept, Ordering::Relaxed);
     descriptors::reserve(ctx);
+}
+
+fn keep_gateway_from_saving(ctx: &Ctx) {
+    const REASON: &str = "a gateway has no dataset, and would not start beside a dump";
+    for name in SHUTDOWN_SETTINGS.into_iter().filter(|_| module_settings::current().gateway) {
+        let options = without_save(&ctx.config_get(name).unwrap_or_default());
+        if let Some(value) = own(ctx, name, &options, REASON) {
+            log::warn!("{name} is '{value}': {REASON}");
+        }
+    }
 }
 
 /// Whether the server must go on after a command of the feed has failed, even without `raft.skip-failing-commands`.
@@ -184,6 +196,9 @@ fn keep_for_cluster(ctx: &Ctx, leads: bool, names: &[&CStr]) {
     if changed(c"maxmemory") && leads {
         size_backlog(ctx, true);
     }
+    if SHUTDOWN_SETTINGS.iter().any(|name| is_among(name, names)) {
+        keep_gateway_from_saving(ctx);
+    }
     if changed(c"maxclients") {
         descriptors::reserve(ctx);
     }
@@ -219,6 +234,9 @@ pub fn drop_master(ctx: &Ctx, is_member: bool) -> Result<(), String> {
     match (is_feed, is_member) {
         (true, _) => {}
         (false, true) => log::warn!("replicaof {master} is ignored, as this node has a log: remove it from the configuration"),
+        (false, false) if module_settings::current().gateway => return Err(format!(
+            "replicaof is {master}, but a gateway has no dataset: remove it from the configuration, and name members in raft.seeds"
+        )),
         (false, false) => return Err(
             "replicaof is set: replication is managed by raft; remove it from the configuration. To copy a live server before RAFT.CLUSTER INIT, send the command REPLICAOF".into()
         ),
@@ -236,9 +254,9 @@ pub fn check(ctx: &Ctx) -> Result<(), String> {
         );
     }
     if is("appendonly", "yes")? {
-        return Err("appendonly is yes: the raft log takes its place. If this server has data that a new cluster is to begin \
-                    with, start it without the module first, and end it by SHUTDOWN SAVE. Then set appendonly no, and start \
-                    it with the module"
+        return Err("appendonly is yes: the raft log takes its place, and a gateway stores nothing. If this server has data \
+                    that a new cluster is to begin with, start it without the module first, and end it by SHUTDOWN SAVE. Then \
+                    set appendonly no, and start it with the module"
             .into());
     }
     HAS_THREADS.store(!is("io-threads", "1")?, Ordering::Relaxed);

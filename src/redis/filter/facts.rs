@@ -1,5 +1,7 @@
 //! Answers the questions of `server/dispatch/` about a command that the filter sees.
 
+use crate::redis::acl;
+use crate::redis::admin::logins;
 use crate::redis::clients::{listeners, Serving};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::MainThread;
@@ -11,6 +13,7 @@ use crate::redis::views::topology;
 use crate::server::clients::Client;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, local, Fact};
+use crate::server::gateway_rules::member_server;
 use crate::server::{refusals, scripts};
 use crate::views::replication::changes_info;
 
@@ -42,6 +45,9 @@ pub fn is(
             refusals::Fact::HasLeft => state.slots.checker.has_left(),
             refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,
             refusals::Fact::IsGateway => state.gateway.is_some(),
+            refusals::Fact::MembersLackDatabase(database) => {
+                member_server(&state.bridge.status()).is_some_and(|server| database >= server.databases)
+            }
             refusals::Fact::RollsBack => state.bridge.status().rollback.pending_keys > 0,
             refusals::Fact::CanPause => state.gate.is_open() && sender::are_shown(),
             refusals::Fact::CanTrackKeys => api::is_since_7_2(),
@@ -89,6 +95,8 @@ pub fn of_local(module: &MainThread, command: &Filtered, fact: local::Fact) -> b
         local::Fact::IsGroup => state.slots.is_group(),
         local::Fact::IsPlain => topology::looks(state, command.sender_id()).is_plain,
         local::Fact::ThreadsFindKeys => server_settings::threads_find_keys(),
+        local::Fact::CannotJudgeLogin => logins::cannot_judge(state.context, admin, &command.words()),
+        local::Fact::WithholdsTap => acl::withholds_tap(state.context, command.word(2).unwrap_or_default()),
         local::Fact::WasServed(client) => state.blocking.was_served(client),
     }
 }

@@ -25,6 +25,9 @@
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
+//! | a login that a gateway cannot judge | `RAFT.FULL AUTH ..`: see `server/gateway_rules.rs` |
+//! | on a gateway: `SHUTDOWN SAVE` | `SHUTDOWN NOSAVE` |
+//! | `ACL DRYRUN <user> RAFT.TAP`, if the module would refuse that | the same for `RAFT.NODE` |
 //! | of a client whose login has ended | a name that the server refuses: see `server/shared_config/logins.rs` |
 //! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
 //! | the same in a script or another module | `RAFT.CHECKED ..`, by [`see_all`] |
@@ -61,7 +64,9 @@ use crate::server::forwarding::{OwnTransactions, Word};
 use crate::server::gate::Shows;
 use crate::server::once;
 use crate::server::refusals::denial;
+use crate::server::shared_config::IN_TRANSACTION;
 use crate::server::slots::{check::Pass, span::Span, KEY};
+use crate::server::tap_rights;
 use std::cell::Cell;
 
 pub struct Filter {
@@ -101,7 +106,11 @@ pub fn run(command: &mut Filtered) {
     } else {
         name
     };
-    if refuses_guest(state, command) || logins::refuse_or_note(state, command, name) {
+    if refuses_guest(state, command) {
+        return filter.seen.set((command.identity(), true));
+    }
+    if logins::refuse_or_note(state, command, name) {
+        make_unknown(command, logins::ENDED);
         return filter.seen.set((command.identity(), true));
     }
     let count = command.count();
@@ -301,8 +310,15 @@ fn hold(state: &Serving, command: &Filtered, known: &Known, client: Client, verd
 
 /// Rewrites a command that touches no data. Returns whether it has another name now.
 fn rewrite_local(module: &MainThread, command: &mut Filtered, class: Class) -> bool {
+    if class == Class::Shutdown && module.serving.gateway.is_some() {
+        while let Some(at) = (1..command.count()).find(|at| command.has(*at, "save")) {
+            command.replace(at, &OwnedStr::new("NOSAVE"));
+        }
+    }
     let rewrite = local::rewrite(class, |at| command.word(at), |fact| facts::of_local(module, command, fact));
     match rewrite {
+        Some(Rewrite::Wraps(IN_TRANSACTION)) => make_unknown(command, IN_TRANSACTION),
+        Some(Rewrite::TriesJoin) => command.replace(3, &OwnedStr::new(tap_rights::JOIN[0])),
         Some(Rewrite::Wraps(wrapper)) => command.insert(0, &OwnedStr::new(wrapper)),
         Some(Rewrite::GrantsWrappers) => {
             GRANTED.iter().for_each(|rule| command.insert(command.count(), &OwnedStr::new(rule)))
@@ -325,6 +341,13 @@ fn refuse(state: &'static Serving, command: &Filtered) {
             false => "RAFT.DENIED",
         };
     command.insert(0, &OwnedStr::new(name));
+}
+
+/// Makes the server refuse the command as unknown, with `reason` for its name. The server's error would repeat the
+/// arguments, which may hold a password.
+fn make_unknown(command: &mut Filtered, reason: &str) {
+    (1..command.count()).rev().for_each(|position| command.delete(position));
+    command.insert(0, &OwnedStr::new(reason));
 }
 
 /// Turns the command into `PING`. After an error the feed is not executed, because the server would log every further
@@ -394,8 +417,11 @@ fn run_while_busy(module: &MainThread, command: &mut Filtered, client: Client) {
         take_tag(module.serving, command);
     }
     let name = command.word(0).unwrap_or_default();
-    if refuses_guest(module.serving, command) || logins::refuse_or_note(module.serving, command, name) {
+    if refuses_guest(module.serving, command) {
         return;
+    }
+    if logins::refuse_or_note(module.serving, command, name) {
+        return make_unknown(command, logins::ENDED);
     }
     // The server answers `PSYNC` with `-BUSY`, after which the link tries again. An unknown name would end the leadership.
     if is_capture_psync(name, command.count()) {

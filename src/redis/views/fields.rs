@@ -34,7 +34,9 @@ pub fn all(views: &Views) -> Vec<Field> {
     };
     let mut fields = info::fields(&build(), &status, &gate);
     if let Some(gateway) = &status.gateway {
-        return info::of_gateway(fields, gateway, health::ready(views.admin, &status));
+        let mut lacks = state.description.shortcomings();
+        lacks.extend(views.admin.sharing.refuses_any_user().then_some("users"));
+        return info::of_gateway(fields, gateway, &lacks, health::ready(views.admin, &status));
     }
     fields.extend(info::of_process(
         health::ready(views.admin, &status).is_ok(),

@@ -27,6 +27,10 @@ pub enum Fact {
     ThreadsFindKeys,
     /// This blocked client has got its reply in this turn.
     WasServed(u64),
+    /// This server is a gateway, and cannot judge the password of this `AUTH` or `HELLO`.
+    CannotJudgeLogin,
+    /// The module refuses `RAFT.TAP` to the user that this `ACL DRYRUN` names.
+    WithholdsTap,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +44,8 @@ pub enum Rewrite {
     /// `CLIENT UNBLOCK` names no client. One that was served stays blocked until the turn ends, so the server would send it
     /// an error after its reply.
     UnblocksNobody,
+    /// `ACL DRYRUN <user> RAFT.TAP` asks for the right that the user lacks: see `server/tap_rights.rs`.
+    TriesJoin,
 }
 
 /// `word` returns a word by its position. Returns `None` if the command stays as it is.
@@ -83,6 +89,10 @@ fn wrapper<'w>(
             Some("RAFT.ACL")
         }
         Class::Local if has(0, "config") && has(1, "rewrite") => Some("RAFT.ACL"),
+        // Unlike the other wrappers, this one needs no login.
+        Class::Local if (has(0, "auth") || has(0, "hello")) && is(Fact::CannotJudgeLogin) => {
+            Some("RAFT.FULL")
+        }
         Class::Shutdown if is(Fact::DelaysShutdown) => Some("RAFT.SHUTDOWN"),
         Class::Cluster | Class::Unknown
             if has(0, "cluster")
@@ -106,6 +116,8 @@ fn amendment<'w>(word: impl Fn(usize) -> Option<&'w [u8]>, is: impl Fn(Fact) -> 
     } else if (has("command", "getkeys") || has("command", "getkeysandflags")) && is(Fact::ThreadsFindKeys) {
         let asked: Vec<&[u8]> = (2..).map_while(&word).collect();
         once::inner(&asked, |word| word).map(|_| Rewrite::UnwrapsOnce)
+    } else if has("acl", "dryrun") && matches(word(3), "raft.tap") {
+        is(Fact::WithholdsTap).then_some(Rewrite::TriesJoin)
     } else if has("client", "unblock") {
         word(2).and_then(number).filter(|id| is(Fact::WasServed(*id))).map(|_| Rewrite::UnblocksNobody)
     } else {

@@ -48,6 +48,10 @@ impl Local {
         self.refused_users.contains(user)
     }
 
+    pub fn refuses_any_user(&self) -> bool {
+        !self.refused_users.is_empty()
+    }
+
     pub fn is_own_user(&self, user: &[u8]) -> bool {
         self.own_user.as_deref() == Some(user)
     }

@@ -122,13 +122,19 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
 }
 
 /// The fields of a gateway, from those of [`fields`]. `ready` is its verdict on itself.
-pub fn of_gateway(mut all: Vec<Field>, gateway: &GatewayStatus, ready: Result<(), String>) -> Vec<Field> {
+pub fn of_gateway(
+    mut all: Vec<Field>,
+    gateway: &GatewayStatus,
+    lacks: &[&str],
+    ready: Result<(), String>,
+) -> Vec<Field> {
     const KEPT: [&str; 7] =
         ["version", "git_sha1", "dbid", "leader_id", "current_term", "leader_changes", "config_shared"];
     all.retain(|field| KEPT.contains(&field.name.as_str()) || field.name.starts_with("proxy_"));
     let mut fields = Fields(all);
     fields.add("role", "gateway");
     fields.add("gateway_member", &gateway.member);
+    fields.add("gateway_lacks", lacks.join(","));
     fields.add_flag("ready", ready.is_ok());
     fields.add("trouble", ready.err().unwrap_or_default());
     fields.0

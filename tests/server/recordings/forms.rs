@@ -189,7 +189,9 @@ fn list_news(answer: &mut Reply) {
     let news = bytes(answer);
     let again = News::decode(news).expect("news").encode();
     assert_eq!(again.escape_ascii().to_string(), news.escape_ascii().to_string());
-    let lines = Message::take_all(news).into_iter().map(|Message { mut value, .. }| {
+    // The line `SERVER` names the server's version. Gateways of release 0.4 skip it.
+    let lines = Message::take_all(news).into_iter().filter(|line| line.words()[0] != b"SERVER");
+    let lines = lines.map(|Message { mut value, .. }| {
         let hidden: &[usize] = match &bytes(at(&mut value, 0))[..] {
             // Whether the member keeps up, and the next entry.
             b"TAPPED" => &[3, 6],

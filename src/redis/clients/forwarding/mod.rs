@@ -11,7 +11,7 @@ use crate::model::clock;
 use crate::model::status::Status;
 use crate::redis::acl;
 use crate::redis::clients::wait::Attempt;
-use crate::redis::clients::{data, facts, listeners, redirect, tracking, Serving};
+use crate::redis::clients::{data, description, facts, listeners, redirect, tracking, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
@@ -282,6 +282,7 @@ impl Host<Real> for Server<'_> {
 
     fn authorize(&self) -> Result<Option<User>, String> {
         let Server { ctx, command, .. } = *self;
+        description::refusal_of_partial(ctx, self.state, command).map_or(Ok(()), Err)?;
         let user = users::name_of(ctx.client_id()).and_then(User::named);
         user.as_ref()
             .map_or_else(|| acl::refusal(ctx, command), |user| acl::refusal_for(user, ctx, command))

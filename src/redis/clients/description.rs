@@ -1,0 +1,88 @@
+//! Describes this server to gateways, and on a gateway compares it with the server of a member.
+
+use crate::model::capabilities::module_names;
+use crate::model::server_description::{ServerDescription, Shortcoming};
+use crate::model::status::State;
+use crate::redis::clients::{forwarding, Serving};
+use crate::redis::sys::api::{info, Ctx, Str};
+use crate::server::gateway_rules::{self, member_server};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+pub struct Description {
+    /// Without what depends on the map of slots.
+    cached: RefCell<Option<ServerDescription>>,
+    logged: RefCell<Vec<Shortcoming>>,
+    /// The clients that have sent a command about all keys before a gateway's first contact.
+    early_clients: RefCell<BTreeSet<u64>>,
+}
+
+impl Description {
+    pub fn modules_changed(&self) {
+        self.cached.take();
+    }
+
+    pub fn forget(&self, client: u64) {
+        self.early_clients.borrow_mut().remove(&client);
+    }
+
+    /// The names of the shortcomings that [`compare`] has last found.
+    pub fn shortcomings(&self) -> Vec<&'static str> {
+        self.logged.borrow().iter().map(|it| it.name).collect()
+    }
+}
+
+fn read(ctx: &Ctx) -> ServerDescription {
+    let listed = ctx.call(&["MODULE", "LIST"]).ok().and_then(|reply| module_names(&reply.to_reply()));
+    let is_own = |name: &String| name == "raft" || name.starts_with("raft-again");
+    ServerDescription {
+        release: info::release(ctx),
+        databases: (0..).take_while(|at| ctx.has_database(*at)).count() as u64,
+        modules: listed.into_iter().flatten().filter(|name| !is_own(name)).collect(),
+        has_other_groups: false,
+    }
+}
+
+pub fn of_this_server(ctx: &Ctx, state: &Serving) -> ServerDescription {
+    let server = state.description.cached.borrow_mut().get_or_insert_with(|| read(ctx)).clone();
+    if !state.slots.is_group() {
+        return server;
+    }
+    let has_other_groups = state.slots.map().is_none_or(|map| map.others().next().is_some());
+    ServerDescription { databases: 1, has_other_groups, ..server }
+}
+
+/// Logs what a gateway has come to lack. Called from the server's cron.
+pub fn compare(ctx: &Ctx, state: &Serving) {
+    let status = state.bridge.status();
+    let Some(member) = member_server(&status) else { return };
+    let found = of_this_server(ctx, state).shortcomings(member);
+    let logged = state.description.logged.replace(found.clone());
+    found.iter().filter(|it| !logged.contains(it)).for_each(|it| log::warn!("{}", it.text));
+}
+
+/// The error for a command that a gateway must not forward, because the reply would cover only one group.
+#[inline]
+pub fn refusal_of_partial(ctx: &Ctx, state: &Serving, command: &[&Str]) -> Option<String> {
+    let name = state.gateway.as_ref().and(command.first())?.bytes();
+    let status =
+        gateway_rules::covers_all_keys(&state.look_up(command), name).then(|| state.bridge.status())?;
+    if status.state != State::Up {
+        state.description.early_clients.borrow_mut().insert(ctx.client_id());
+    }
+    gateway_rules::refusal_of_partial(name, &status)
+}
+
+/// Disconnects the clients whose waiting commands would have been refused after the first contact. Call this before
+/// each message about users: until the first of them a gateway sends no command.
+pub fn check_early_clients(state: &'static Serving) {
+    let status = state.bridge.status();
+    let Some(member) = member_server(&status) else { return };
+    for client in state.description.early_clients.take().into_iter().filter(|_| member.has_other_groups) {
+        log::info!(
+            "closing client {client}: its command covers all keys, and this gateway reaches only one group"
+        );
+        state.forwarding.follower.disconnect(&mut forwarding::host(state), client);
+    }
+}
