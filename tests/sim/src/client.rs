@@ -3,7 +3,9 @@
 use crate::coverage;
 use crate::eviction::LASTING_MS;
 use crate::features::{Feature, Features};
-use crate::history::History;
+use crate::forwarding_faults::ForwardingPlan;
+use crate::gateways::is_gateway;
+use crate::history::{Answered, History};
 use crate::network::Host;
 use crate::random::Random;
 use crate::redis::{Reply, Request, Step, FIRST_TAGGED};
@@ -16,6 +18,8 @@ use std::collections::VecDeque;
 const OPERATIONS_PER_BUNDLE: usize = 60;
 /// Bundles in use at the same time.
 const BUNDLES: u32 = 3;
+/// Of a thousand requests at a gateway, so many are a `PUBLISH`.
+const PUBLISH_PER_MILLE: u64 = 150;
 
 /// Which bundles are in use, and the values that were never written before.
 pub struct Workload {
@@ -25,6 +29,7 @@ pub struct Workload {
     expiring_per_mille: u64,
     /// Most registers that do not expire can be evicted.
     is_evicted: bool,
+    pub forwarding: ForwardingPlan,
 }
 
 impl Workload {
@@ -36,6 +41,7 @@ impl Workload {
             values: 0,
             expiring_per_mille,
             is_evicted: features.has(Feature::Eviction),
+            forwarding: ForwardingPlan::default(),
         }
     }
 
@@ -66,7 +72,26 @@ impl Workload {
         (self.draw_bundle(random), step)
     }
 
-    fn draw(&mut self, random: &mut Random) -> (u32, Step) {
+    /// Takes nothing from `random` in a seed that has no such requests.
+    fn draw_outside_bundles(&mut self, is_at_gateway: bool, random: &mut Random) -> Option<Step> {
+        let mut is_drawn = |per_mille| per_mille > 0 && random.chance(per_mille);
+        if is_at_gateway && is_drawn(PUBLISH_PER_MILLE) {
+            Some(Step::Publish { value: self.fresh_value() })
+        } else if is_drawn(self.forwarding.poison_per_mille) {
+            Some(Step::Poison { value: self.fresh_value(), writes: random.chance(500) })
+        } else if is_drawn(self.forwarding.jobs_per_mille) {
+            // With more pops than pushes the queue is mostly empty.
+            let (value, timeout_ms) = (self.fresh_value(), *random.pick(&[5, 50, 400]));
+            Some(if random.chance(420) { Step::Push { value } } else { Step::Pop { value, timeout_ms } })
+        } else {
+            None
+        }
+    }
+
+    fn draw(&mut self, is_at_gateway: bool, random: &mut Random) -> (u32, Step) {
+        if let Some(step) = self.draw_outside_bundles(is_at_gateway, random) {
+            return (0, step);
+        }
         let bundle = self.draw_bundle(random);
         self.values += 1;
         let value = self.values;
@@ -170,6 +195,10 @@ impl Client {
         !self.open.is_empty()
     }
 
+    pub fn is_in_transaction(&self) -> bool {
+        self.spelled.as_ref().is_some_and(|spelled| !spelled.rounds.is_empty())
+    }
+
     /// The number of the request sent last.
     pub fn last_request(&self) -> u64 {
         self.requests
@@ -201,7 +230,8 @@ impl Client {
             }
         } else {
             while steps.len() < random.between(1, pipeline) as usize {
-                let (bundle, step) = workload.draw(random);
+                let (bundle, step) =
+                    workload.draw(self.connection.is_some_and(|(_, host)| is_gateway(host)), random);
                 // The second half comes when the first was answered.
                 let alone = step == Step::Watch;
                 if alone && !steps.is_empty() {
@@ -255,6 +285,13 @@ impl Client {
         if reply.is_refusal() && step != Step::Exec {
             history.refused(origin, number);
         }
+        if step.is_outside_bundles() {
+            history.outside_bundles.push(Answered {
+                step: step.clone(),
+                reply: reply.clone(),
+                at_us: now_us,
+            });
+        }
         if let Some(spelled) = self.spelled.as_mut().filter(|_| open.is_part) {
             match reply {
                 Reply::Register(found) => spelled.saw = found,
@@ -303,7 +340,7 @@ impl Client {
 
     /// Certainly not executed. A transaction that was refused at its end has lost its `WATCH` with its connection.
     fn refused(&mut self, bundle: u32, step: Step, is_part: bool) {
-        if !is_part && !matches!(step, Step::CompareAndSet { .. }) {
+        if !is_part && !step.is_outside_bundles() && !matches!(step, Step::CompareAndSet { .. }) {
             self.again.push_back((bundle, step));
         }
     }

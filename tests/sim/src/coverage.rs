@@ -304,6 +304,36 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
         Feature::Forks,
         &["long fork of a calm follower", "long fork of a calm leader", "node waits for its turn to fork"],
     ),
+    (
+        Feature::Gateways,
+        &[
+            "command killed a leader",
+            "command killed a second leader",
+            "dying leader named a command",
+            "forwarding connection reset",
+            "gateway cloned",
+            "gateway crashed",
+            "gateway cut off",
+            "gateway served after the faults",
+            "gateway told of a gap",
+            "idle forwarding connections closed",
+            "message heard at a gateway",
+            "reply of a lost connection logged",
+            "reply taken from a tap",
+            "tap reset",
+            "tapped member crashed",
+        ],
+    ),
+    (
+        Feature::Workers,
+        &[
+            "blocked worker sent to the next leader",
+            "blocked worker served",
+            "blocked worker timed out",
+            "worker got its job",
+        ],
+    ),
+    (Feature::Timeouts, &["command of a closed client dropped"]),
 ];
 
 /// What is too rare to be expected of a few hundred seeds.

@@ -56,6 +56,9 @@ features! {
     Growth, "growth", 200, "logs that grow with their snapshots, and have a sparse index";
     Rollbacks, "rollbacks", 700, "deposed leaders that roll single keys back, and writes that link keys";
     Forks, "forks", 600, "nodes that take turns with their forks, and announce those that freeze them";
+    Gateways, "gateways", 550, "gateways with clients and subscribers, which crash, are cut off and are cloned";
+    Workers, "workers", 350, "clients that push jobs, and wait for them with a blocking command";
+    Timeouts, "timeouts", 450, "clients that close and reconnect before a failover is over";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.
@@ -66,6 +69,9 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
         (Groups, Servers, "a move to an older server is refused, so the last move could not succeed"),
         (Groups, Messages, "the model of a group passes no messages on to other groups"),
         (Groups, Restores, "the judges of a deployment do not follow keys back in time"),
+        (Groups, Gateways, "a gateway does not route commands to other groups"),
+        (Groups, Workers, "the judge of jobs does not follow a queue to another group"),
+        (Groups, Timeouts, "the clients of a deployment have timeouts of their own"),
         (Users, Upgrade, "the first release shares no users"),
         (NodeRoles, Upgrade, "the first release has no duties, and learns of none"),
         (Forming, Upgrade, "the first release has no seeds"),

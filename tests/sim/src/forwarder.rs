@@ -7,6 +7,7 @@
 //! command by command.
 
 use crate::coverage;
+use crate::gateways::is_gateway;
 use crate::groups::visitors::Notice;
 use crate::network::Host;
 use crate::random::Random;
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, VecDeque};
 const LAST_WORD_US: u64 = 1_000_000;
 
 /// A machine, and the life of its process.
-type End = (Host, u64);
+pub type End = (Host, u64);
 
 struct Connection {
     from: End,
@@ -49,6 +50,10 @@ impl Forwarders {
         Forwarders { connections: BTreeMap::new(), random }
     }
 
+    pub fn ids(&self) -> Vec<u64> {
+        self.found(|_| true)
+    }
+
     fn found(&self, is_one: impl Fn(&Connection) -> bool) -> Vec<u64> {
         self.connections.iter().filter(|(_, connection)| is_one(connection)).map(|(id, _)| *id).collect()
     }
@@ -60,9 +65,8 @@ impl Forwarders {
 
 impl Simulation {
     /// Carries out what the main thread has asked of the raft thread's connections.
-    pub fn serve_forwarder(&mut self, host: Host) {
-        let process = self.machines[host].process.as_mut().expect("it had a turn");
-        let from = (host, process.life);
+    pub fn serve_forwarder(&mut self, from: End) {
+        let process = self.process_at(from.0, from.1).expect("it had a turn");
         for message in std::mem::take(&mut process.for_links) {
             match message {
                 ToLinks::Forward(batch) => self.forward(from, batch),
@@ -87,6 +91,9 @@ impl Simulation {
                     .of_client(from, client)
                     .into_iter()
                     .for_each(|id| self.close_forwarder(id)),
+                ToLinks::HangUp { client } => {
+                    self.forwarders.of_client(from, client).into_iter().for_each(|id| self.hang_up(id))
+                }
                 other => panic!("not part of the simulation: {other:?}"),
             }
         }
@@ -119,7 +126,9 @@ impl Simulation {
                 self.queue.at(connection.there_us, Event::ToServer { host, life, connection: id, requests });
             }
         }
-        if is_faulty && random.chance(self.plan.breaking_per_mille) {
+        let breaking_per_mille =
+            self.gateways.breaking_per_mille(from.0, now_us).max(self.plan.breaking_per_mille);
+        if is_faulty && random.chance(breaking_per_mille) {
             self.queue.after(random.long_tailed(1_000), Event::ForwarderBreaks { connection: id });
         }
     }
@@ -144,7 +153,8 @@ impl Simulation {
         if !self.healed && self.forwarders.random.chance(self.plan.breaking_per_mille) {
             coverage::mark("forwarding refused by the leader");
             let refusals = [BatchOutcome::Declined, BatchOutcome::Refused("BUSY".into())];
-            return Err(self.forwarders.random.pick(&refusals).clone());
+            // A gateway needs `raft.follower-proxy yes` on all members.
+            return Err(self.forwarders.random.pick(&refusals[usize::from(is_gateway(from.0))..]).clone());
         }
         if host == from.0 {
             coverage::mark("new leader forwarded to itself");
@@ -201,6 +211,58 @@ impl Simulation {
         self.report(from, client, batch, outcome);
     }
 
+    /// The crash handler of a leader writes to the connection whose command is running, behind all earlier replies.
+    pub fn send_blame(&mut self, connection: u64, value: u64) {
+        let Some(open) = self.forwarders.connections.get(&connection) else { return };
+        if !self.network.is_cut(open.to.0, open.from.0) {
+            self.queue.at(open.back_us + 1, Event::Blamed { connection, value });
+        }
+    }
+
+    /// Returns whether the connection is still open.
+    pub fn report_blame(&mut self, id: u64) -> bool {
+        let Some(&Connection { from, client, batch, .. }) = self.forwarders.connections.get(&id) else {
+            return false;
+        };
+        self.report(from, client, batch, BatchOutcome::Blamed);
+        true
+    }
+
+    /// The leader learns of the reset after the first delay, and the forwarding node after the second.
+    pub fn reset_forwarder(&mut self, connection: u64, [there_us, here_us]: [u64; 2]) {
+        let open = self.forwarders.connections.get_mut(&connection).expect("it is open");
+        let (host, life) = open.to;
+        open.there_us = open.there_us.max(self.queue.now_us() + there_us);
+        self.queue.at(open.there_us, Event::ClientGone { host, life, connection });
+        self.queue.after(here_us, Event::ForwarderBreaks { connection });
+    }
+
+    /// A node that shuts down closes its sending side, which ends a blocking command. Replies arrive a little longer.
+    fn hang_up(&mut self, id: u64) {
+        let Connection { from: (host, life), ref unanswered, .. } = self.forwarders.connections[&id];
+        if let Some(&(origin, _)) = unanswered.front() {
+            self.process_at(host, life).expect("it had a turn").server.note_hang_up(origin);
+        }
+        self.reset_forwarder(id, [1, 4].map(|hops| hops * self.plan.network.delay_us));
+    }
+
+    /// To be called when no client sends anything. Those without a transaction stay connected.
+    pub fn await_idle_forwarders(&mut self) {
+        if !self.plan.forwarding.ends_idle || self.forwarders.connections.is_empty() {
+            return;
+        }
+        for client in 0..self.clients.len() {
+            if self.clients[client].is_in_transaction() {
+                self.disconnect(client);
+            }
+        }
+        self.converge(0, |simulation| {
+            let Connection { from, address, .. } = simulation.forwarders.connections.values().next()?;
+            Some(format!("machine {} is idle, and keeps a connection to {address}", from.0))
+        });
+        coverage::mark("idle forwarding connections closed");
+    }
+
     /// An idle connection ends without a report.
     pub fn break_forwarder(&mut self, id: u64) {
         let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
@@ -214,7 +276,7 @@ impl Simulation {
         let Some(owner) = tagged else {
             return self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
         };
-        if let Some(process) = self.machines[from.0].process_of(from.1) {
+        if let Some(process) = self.process_at(from.0, from.1) {
             process.server.count_loss(owner);
         }
         for (origin, number) in unanswered {
@@ -244,8 +306,12 @@ impl Simulation {
     }
 
     fn report(&mut self, (host, life): End, client: u64, number: u64, outcome: BatchOutcome) {
-        if let Some(process) = self.machines[host].process_of(life) {
-            process.world.bridge.tell_main(ToMain::Forwarded(Forwarded { client, number, outcome }));
+        if let Some(process) = self.process_at(host, life) {
+            let report = Forwarded { client, number, outcome };
+            match is_gateway(host) {
+                true => self.report_to_gateway(host, report),
+                false => process.world.bridge.tell_main(ToMain::Forwarded(report)),
+            }
             self.plan_turns(host);
         }
     }

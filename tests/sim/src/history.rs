@@ -6,10 +6,18 @@ use crate::redis::{Reply, Step};
 use linearizability::{judge, Event, Operation, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The reply to a request that touches no bundle.
+pub struct Answered {
+    pub step: Step,
+    pub reply: Reply,
+    pub at_us: u64,
+}
+
 /// Events by bundle.
 #[derive(Default)]
 pub struct History {
     pub bundles: BTreeMap<u32, Vec<Event>>,
+    pub outside_bundles: Vec<Answered>,
     pub answered: u64,
     pub unknown: u64,
     /// The origins and numbers of the requests that a server has executed, or whose client was told that none has.
@@ -102,6 +110,7 @@ impl History {
             (Step::CompareAndSet { value }, Reply::Ok) => {
                 Operation::CompareAndSet { expected: watched, value: *value }
             }
+            (step, _) if step.is_outside_bundles() => return,
             (_, Reply::Aborted) => return,
             (step, reply) => panic!("{step:?} was answered with {reply:?}"),
         };
@@ -113,6 +122,7 @@ impl History {
     pub fn unknown(&mut self, (bundle, step): (u32, &Step), sent_us: u64, watched: Option<u64>) {
         let operation = match step {
             Step::Get | Step::Watch | Step::ReadAll | Step::WatchOnly | Step::Multi | Step::Exec => return,
+            Step::Push { .. } | Step::Pop { .. } | Step::Publish { .. } | Step::Poison { .. } => return,
             Step::Call { .. } | Step::OfNode(_) => unreachable!("only threads make calls"),
             Step::Set { value } | Step::SetExpiring { value, .. } => Operation::SetRegister { value: *value },
             Step::Delete => Operation::DeleteRegister { removed: None },

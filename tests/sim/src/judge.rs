@@ -3,6 +3,7 @@
 use crate::coverage;
 use crate::disk::was_injected;
 use crate::eviction::{Evictions, EVICTIONS};
+use crate::jobs::Jobs;
 use crate::messages::Messages;
 use crate::redis::dataset::{each_command, Dataset};
 use crate::redis::Applied;
@@ -55,6 +56,7 @@ pub struct Judge {
     committed_us: Vec<u64>,
     pub evictions: Evictions,
     pub messages: Messages,
+    pub jobs: Jobs,
     pub leader_changes: u64,
     /// With restores: the commands of each entry, and when it was committed.
     pub entries: Option<Vec<(Bytes, u64)>>,
@@ -195,6 +197,7 @@ impl Judge {
                     if EVICTIONS.contains(&words[0]) {
                         self.evictions.take((entry.index, at_us), words[1], &self.reference);
                     }
+                    self.jobs.committed(words, &self.reference);
                     self.reference.apply(db, words);
                     self.effects.iter_mut().for_each(|effects| effects.push((db, call::words(words))));
                 }

@@ -11,8 +11,8 @@
 //!      `-----------'--> judge <-------'
 //! ```
 //!
-//! * Real code: `redisraft::{consensus, node, log, snapshot, resp, backup, restore}`, and the dispatch, forwarding,
-//!   gate, pause and roles of `redisraft::server`.
+//! * Real code: `redisraft::{consensus, node, log, snapshot, resp, backup, restore}`, the state machine of
+//!   `redisraft::gateway`, and the dispatch, forwarding, gate, pause and roles of `redisraft::server`.
 //! * Models: the server and its calls into the module (`redis/`), the local links, the raft thread's loop
 //!   (`process.rs`), machines, network, disks and clients.
 //! * A seed has two phases. The first injects faults. In the second the cluster must converge and answer within a
@@ -32,6 +32,9 @@
 //!   if the client is told that they were not.
 //! * Forwarding disconnects a client only at the bounds of docs/forwarding.md (`redis/receipts.rs`). A transaction that
 //!   cannot be continued is not judged.
+//! * No command is sent again after its client has closed, and none kills a third leader (`forwarding_faults.rs`). An idle
+//!   node keeps no forwarding connections.
+//! * No job is lost or doubled (`jobs.rs`). A subscriber of a gateway hears each answered message, or is disconnected.
 //! * The seeds of `raft.seeds` found at most one cluster.
 //! * The cluster converges after the faults (`liveness.rs`). The file of each feature has further checks.
 //!
@@ -40,7 +43,11 @@
 //! * The server itself and the FFI (`tests/server/`), and so the import and the takeover of a live server.
 //! * Sockets and handshakes (`tests/link/`, and the fuzz target `handshake`).
 //! * A rotation of the secret. `src/node/rotation/tests.rs` draws its frames, crashes and leaders.
-//! * Commands that wait for keys, messages at a follower, tracking, and a transaction that a follower aborts.
+//! * External replicas (`src/replicas/`), Sentinel, and the views such as `INFO` and `CLUSTER`.
+//! * The connections of `src/link/forwarding/` and `src/link/client/`, of which there are only models.
+//! * Long pipelines and replies, and so the flow control of forwarding. The cache of scripts, and `RAFT.ONCE`.
+//! * Blocking commands other than `BLPOP`, those that the server blocks itself, and the wind-down of workers at a hand-over.
+//! * Messages at a follower or between groups, tracking, and a transaction that a follower aborts.
 //! * The policies `allkeys-*` and `noeviction`, and the files of a pledge.
 //! * A majority of machines that move at once, or one that moves after all its known peers were replaced. They may not
 //!   find each other.
@@ -48,7 +55,7 @@
 //! * A disk that loses the last synced write of a log, or a restored backup whose missing entries other nodes lack too.
 //!   The node cannot detect either, and nothing is promised.
 //! * Whether a removed node learns of its removal when all its known peers are gone.
-//! * What `backups/`, `restores/` and `groups/` list.
+//! * What `backups/`, `restores/`, `gateways/` and `groups/` list.
 
 pub mod backups;
 pub mod client;
@@ -66,9 +73,12 @@ pub mod features;
 pub mod forks;
 pub mod forming;
 pub mod forwarder;
+pub mod forwarding_faults;
+pub mod gateways;
 pub mod groups;
 mod growth;
 pub mod history;
+pub mod jobs;
 pub mod joining;
 pub mod judge;
 pub mod leases;

@@ -46,7 +46,11 @@ impl Simulation {
         self.judge.evictions.add_to(&mut self.history);
         self.judge_restores();
         self.history.judge();
-        self.judge.messages.judge();
+        self.judge_gateways();
+        self.judge.messages.judge(&self.history.outside_bundles);
+        self.judge.jobs.judge(&self.history.outside_bundles);
+        self.await_idle_forwarders();
+        self.stop_gateways();
         self.await_backups();
         self.plant_difference();
         self.tempt_leader();
@@ -66,6 +70,7 @@ impl Simulation {
         self.network.heal();
         self.end_crashed_servers();
         self.backups.heal();
+        self.heal_gateways();
         self.plan.backlog_bytes = ENOUGH_BACKLOG_BYTES;
         self.plan.sync_us = self.plan.sync_us.min(SHORT_SYNC_US);
         for one in 0..self.machines.len() {

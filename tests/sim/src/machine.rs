@@ -85,7 +85,7 @@ pub struct Machine {
     pub random: Random,
 }
 
-fn settings(plan: &Plan, id: NodeId) -> Settings {
+pub fn settings(plan: &Plan, id: NodeId) -> Settings {
     Settings {
         id,
         election_timeout_ms: plan.election_timeout_ms,
@@ -98,6 +98,7 @@ fn settings(plan: &Plan, id: NodeId) -> Settings {
             plan.log_max_file_bytes
         },
         read_lease: plan.has(Feature::Leases),
+        follower_proxy: plan.has(Feature::Gateways),
         share_config: plan.has(Feature::Users),
         read_lease_ms: plan.read_lease_ms,
         replication_port: plan.replication_port,

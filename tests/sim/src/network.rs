@@ -15,13 +15,22 @@ pub struct Network {
     steady: bool,
     /// Directions in which nothing arrives.
     cut: BTreeSet<(Host, Host)>,
+    /// The same between gateways and members. Faults of the cluster neither see nor mend these.
+    pub cut_gateways: BTreeSet<(Host, Host)>,
     /// When the last frame of a direction arrives: a connection does not reorder.
     last_us: BTreeMap<(Host, Host), u64>,
 }
 
 impl Network {
     pub fn new(plan: NetworkPlan, random: Random) -> Network {
-        Network { plan, random, steady: false, cut: BTreeSet::new(), last_us: BTreeMap::new() }
+        Network {
+            plan,
+            random,
+            steady: false,
+            cut: BTreeSet::new(),
+            cut_gateways: BTreeSet::new(),
+            last_us: BTreeMap::new(),
+        }
     }
 
     /// Delays have no long tails from now on.
@@ -30,7 +39,7 @@ impl Network {
     }
 
     pub fn is_cut(&self, from: Host, to: Host) -> bool {
-        self.cut.contains(&(from, to))
+        self.cut.contains(&(from, to)) || self.cut_gateways.contains(&(from, to))
     }
 
     /// How many directions between two machines are cut.

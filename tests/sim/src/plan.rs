@@ -4,6 +4,8 @@
 use crate::backups::BackupPlan;
 use crate::features::{Feature, Features};
 use crate::forks::ForkPlan;
+use crate::forwarding_faults::ForwardingPlan;
+use crate::gateways::GatewayPlan;
 use crate::groups::plan::GroupPlan;
 use crate::network::Host;
 use crate::node_roles::NodeRolePlan;
@@ -132,6 +134,9 @@ pub struct Habits {
     pub slow_script_per_mille: u64,
     /// Of a thousand turns of a leader, so many bring a `CLIENT PAUSE`.
     pub pause_per_mille: u64,
+    /// As a real server does, the server misses the close of a client with a placeholder, and sees that of a blocked one.
+    /// This is off without `gateways`, `workers` and `timeouts`, so that recorded seeds keep their histories.
+    pub models_closes: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -211,6 +216,8 @@ pub struct Plan {
     pub node_roles: NodeRolePlan,
     pub backups: BackupPlan,
     pub forks: ForkPlan,
+    pub forwarding: ForwardingPlan,
+    pub gateways: GatewayPlan,
     /// The cluster is one of a deployment.
     pub group: Option<GroupPlan>,
 }
@@ -247,6 +254,8 @@ const HABITS: u64 = 62;
 const DUTIES: u64 = 90;
 const BACKUPS: u64 = 300;
 const FORKS: u64 = 400;
+const FORWARDING: u64 = 500;
+const GATEWAYS: u64 = 510;
 
 /// A fifth of the election timeout, about a heartbeat, and the whole election timeout.
 pub const LEASES_MS: [u64; 4] = [20, 60, 0, 1000];
@@ -319,6 +328,8 @@ impl Plan {
             node_roles: NodeRolePlan::default(),
             backups: BackupPlan::default(),
             forks,
+            forwarding: ForwardingPlan::default(),
+            gateways: GatewayPlan::default(),
             in_memory: BTreeSet::new(),
             loses_disks_from_us: None,
             former_lives: BTreeMap::new(),
@@ -379,6 +390,12 @@ impl Plan {
         if plan.has(Feature::Habits) {
             plan.draw_habits(calm, &mut after_first_draw(seed, HABITS));
         }
+        if [Feature::Gateways, Feature::Workers, Feature::Timeouts].iter().any(|feature| plan.has(*feature)) {
+            plan.draw_forwarding(calm, &mut Random::new(seed, FORWARDING));
+        }
+        if plan.has(Feature::Gateways) {
+            plan.gateways = GatewayPlan::draw(calm, &mut Random::new(seed, GATEWAYS));
+        }
         if plan.has(Feature::Replacing) {
             plan.lose_disks();
         }
@@ -419,6 +436,7 @@ impl Plan {
             spells_transactions: true,
             slow_script_per_mille: *random.pick(&[0, 20, 200]),
             pause_per_mille: *random.pick(&[0, 2, 20]),
+            models_closes: false,
         };
         if !calm {
             self.breaking_per_mille = *random.pick(&[0, 5, 30]);

@@ -30,6 +30,8 @@ pub struct Users {
     /// The machine, if users are shared in this seed.
     pub host: Option<Host>,
     pub is_of_group: bool,
+    /// A gateway may get several changes as one. [`Committed::check_gateway`] judges the result.
+    pub is_of_gateway: bool,
     logins: Logins,
     clients: u64,
     /// The clients whose logins are not confirmed, each with the version that was committed when it logged in.
@@ -40,8 +42,9 @@ impl Users {
     pub fn handle(&mut self, message: ToServer, bridge: &Bridge) {
         bridge.tell_raft(ToNode::Sharing(match message {
             ToServer::Apply(change) => {
+                let is_merged = self.is_of_gateway && change.version > self.state.version;
                 assert!(
-                    change.is_whole || change.version == self.state.version + 1,
+                    change.is_whole || is_merged || change.version == self.state.version + 1,
                     "a server misses a change"
                 );
                 self.state.apply(&change);
@@ -72,12 +75,16 @@ impl Users {
     }
 
     /// A client logs in while `committed` is the cluster's version.
-    fn log_in(&mut self, committed: u64, bridge: &Bridge) {
+    pub fn log_in(&mut self, committed: u64, bridge: &Bridge) {
         self.clients += 1;
         self.logins.connected(self.clients, true);
         self.unconfirmed.insert(self.clients, committed);
         let question = self.logins.question().expect("a login raises a question");
         bridge.tell_raft(ToNode::Sharing(FromServer::Confirm(question)));
+    }
+
+    pub fn has_unconfirmed_logins(&self) -> bool {
+        !self.unconfirmed.is_empty()
     }
 
     /// The node was removed. Its clients leave.
@@ -99,13 +106,21 @@ impl Users {
 /// The committed changes.
 #[derive(Default)]
 pub struct Committed {
-    state: State,
+    pub state: State,
     versions: BTreeMap<Index, u64>,
+    /// The names of the users in each version.
+    names: BTreeMap<u64, Vec<Word>>,
     /// How often each user was set.
     sets: BTreeMap<Word, u64>,
 }
 
 impl Committed {
+    /// A gateway has exactly the users of its version. A damaged disk may have kept that version from the judge so far.
+    pub fn check_gateway(&self, state: &State) {
+        let is_right = self.names.get(&state.version).is_none_or(|names| state.users.keys().eq(names));
+        assert!(is_right, "a gateway has other users than version {}", state.version);
+    }
+
     pub fn take(&mut self, index: Index, change: &Change) {
         assert_eq!(change.version, self.state.version + 1, "N12: entry {index}");
         for name in change.items.users.keys().filter(|name| !self.sets.contains_key(*name)) {
@@ -114,6 +129,7 @@ impl Committed {
             assert_eq!(author, None, "N14: entry {index} is of a user that was deleted");
         }
         self.state.apply(change);
+        self.names.insert(change.version, self.state.users.keys().cloned().collect());
         self.versions.insert(index, change.version);
         for (name, _) in change.items.users.iter().filter(|(_, user)| user.is_some()) {
             let count = self.sets.entry(name.clone()).or_default();

@@ -9,13 +9,15 @@ use crate::features::{Feature, Seed};
 use crate::forks::{self, Forks};
 use crate::forming::{self, Forming};
 use crate::forwarder::Forwarders;
+use crate::forwarding_faults::ForwardingFaults;
+use crate::gateways::{self, is_gateway, Gateways};
 use crate::groups::visitors::{Notice, Visitors};
 use crate::history::History;
 use crate::judge::Judge;
 use crate::machine::{disk_error, Machine};
 use crate::network::{Host, Network};
 use crate::plan::Plan;
-use crate::process::{Ended, RaftEvent};
+use crate::process::{Ended, Process, RaftEvent};
 use crate::queue::Queue;
 use crate::random::Random;
 use crate::redis::dump::Child;
@@ -180,6 +182,13 @@ pub enum Event {
     Backups,
     Restore(Happening),
     Fork(forks::Happening),
+    ResetConnection,
+    /// The last words of a leader arrive: it dies of the poison command `value` on this connection.
+    Blamed {
+        connection: u64,
+        value: u64,
+    },
+    Gateway(gateways::Event),
 }
 
 fn clients(plan: &Plan) -> Vec<Client> {
@@ -206,6 +215,8 @@ pub struct Simulation {
     pub connections: BTreeMap<u64, (Host, u64, usize)>,
     pub connections_made: u64,
     pub forwarders: Forwarders,
+    pub forwarding_faults: ForwardingFaults,
+    pub gateways: Gateways,
     pub visitors: Visitors,
     /// Chance for events, faults and clients.
     pub random: Random,
@@ -260,6 +271,8 @@ impl Simulation {
             connections_made: 0,
             visitors: Visitors::default(),
             forwarders: Forwarders::new(Random::new(seed, 63)),
+            forwarding_faults: ForwardingFaults::new(seed),
+            gateways: Gateways::new(seed, &plan),
             random: Random::new(seed, 3),
             faults: Random::new(seed, 4),
             asking: Random::new(seed, 5),
@@ -303,6 +316,11 @@ impl Simulation {
         if simulation.plan.has(Feature::Forks) {
             simulation.queue.at(1_500_000, Event::Fork(forks::Happening::UserForks));
         }
+        simulation.workload.forwarding = simulation.plan.forwarding;
+        if simulation.plan.forwarding.reset_period_us > 0 {
+            simulation.queue.at(500_000, Event::ResetConnection);
+        }
+        simulation.start_gateways();
         if simulation.plan.forks.is_calm {
             simulation.network.steady();
         }
@@ -400,6 +418,9 @@ impl Simulation {
             Event::Backups => self.visit_backups(),
             Event::Restore(happening) => self.on_restore(happening),
             Event::Fork(happening) => self.on_fork(happening),
+            Event::ResetConnection => self.reset_connection(),
+            Event::Blamed { connection, value } => self.hear_blame(connection, value),
+            Event::Gateway(event) => self.on_gateway(event),
         }
     }
 
@@ -407,6 +428,14 @@ impl Simulation {
     pub fn note(&mut self, what: u64) {
         let mixed = self.fingerprint ^ what ^ self.now_us().rotate_left(32);
         self.fingerprint = mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+    }
+
+    /// The process of a member or a gateway, if it still lives.
+    pub fn process_at(&mut self, host: Host, life: u64) -> Option<&mut Process> {
+        match is_gateway(host) {
+            true => self.gateways.process_of(host, life),
+            false => self.machines[host].process_of(life),
+        }
     }
 
     fn give_raft(&mut self, host: Host, life: u64, event: RaftEvent) {
@@ -418,6 +447,9 @@ impl Simulation {
 
     /// Sees to it that each thread of a machine has its next turn.
     pub fn plan_turns(&mut self, host: Host) {
+        if is_gateway(host) {
+            return self.plan_gateway_turn(host);
+        }
         let now_us = self.now_us();
         let machine = &mut self.machines[host];
         let Some(process) = &machine.process else { return };
@@ -480,7 +512,7 @@ impl Simulation {
                 replies.into_iter().for_each(|reply| self.deliver(host, reply));
                 self.use_worst_moment(host);
                 self.flush(host);
-                self.serve_forwarder(host);
+                self.serve_forwarder((host, life));
                 self.retire_if_removed(host);
                 self.start_backups(host);
                 self.wake_threads(host);
@@ -688,7 +720,7 @@ impl Simulation {
     }
 
     fn main_turn(&mut self, host: Host, life: u64) {
-        let now_us = self.now_us();
+        let (now_us, may_be_poisoned) = (self.now_us(), self.may_be_poisoned(host));
         let machine = &mut self.machines[host];
         if machine.life != life || machine.main_at_us != now_us || machine.process.is_none() {
             return;
@@ -710,7 +742,12 @@ impl Simulation {
             process.server.users.is_of_group = self.plan.group.is_some();
             process.server.users.tell_values(&process.world.bridge);
         }
+        process.server.may_be_poisoned = may_be_poisoned;
         let outcome = process.main_turn(local_us, wall_ms, &mut self.random);
+        if let Some(poisoned) = outcome.poisoned {
+            outcome.deliveries.into_iter().take(poisoned.deliveries).for_each(|it| self.deliver(host, it));
+            return self.die_of_poison(host, poisoned.connection, poisoned.value);
+        }
         if self.healed {
             // Some plans send one entry in each round trip.
             let backlog = process

@@ -2,11 +2,15 @@
 
 use crate::client::Next;
 use crate::coverage;
+use crate::gateways::is_gateway;
 use crate::groups::visitors::Notice;
 use crate::network::Host;
-use crate::redis::{Delivery, Request};
+use crate::redis::{Delivery, Request, Server, Step};
 use crate::simulation::{Event, Simulation};
 use redisraft::model::bridge::Answer;
+
+/// The client of a poison command waits for several failovers.
+const POISON_PATIENCE_US: u64 = 10_000_000;
 
 impl Simulation {
     /// A client may ask now.
@@ -26,6 +30,9 @@ impl Simulation {
     /// Connects to the server of this address, or to any. False: nobody is there.
     pub fn connect(&mut self, client: usize, address: Option<&str>) -> bool {
         let now_us = self.now_us();
+        if address.is_none() && self.connect_to_any_gateway(client) {
+            return true;
+        }
         let anybody = self.asking.index(self.machines.len());
         let host = address
             .and_then(|address| self.machines.iter().position(|machine| machine.addresses.clients == address))
@@ -49,15 +56,28 @@ impl Simulation {
         let life = self.connections[&connection].1;
         let request = self.clients[client].last_request();
         let delay_us = self.network.client_delay_us();
+        let has_poison = requests.iter().any(|request| matches!(request.step, Step::Poison { .. }));
         self.queue.after(delay_us, Event::ToServer { host, life, connection, requests });
-        let patience_us = 200_000 + self.asking.below(1_500_000);
+        let patience_us = if has_poison {
+            POISON_PATIENCE_US
+        } else if client < self.plan.forwarding.impatient_clients {
+            self.plan.forwarding.timeout_us
+        } else {
+            200_000 + self.asking.below(1_500_000)
+        };
         self.queue.after(patience_us, Event::ClientTimeout { client, connection, request });
     }
 
+    /// The server at the end of a connection, if it still runs, and its id for that client.
+    fn server_of(&mut self, host: Host, life: u64, connection: u64) -> Option<(&mut Server, u64)> {
+        let id = if is_gateway(host) { self.gateways.client_id(host, connection)? } else { connection };
+        Some((&mut self.process_at(host, life)?.server, id))
+    }
+
     pub fn reach_server(&mut self, host: Host, life: u64, connection: u64, requests: Vec<Request>) {
-        let Some(process) = self.machines[host].process_of(life) else { return };
+        let Some((server, connection)) = self.server_of(host, life, connection) else { return };
         for request in requests {
-            if !process.server.receive(connection, request) {
+            if !server.receive(connection, request) {
                 return; // closed by the server; the client hears of it
             }
         }
@@ -65,8 +85,8 @@ impl Simulation {
     }
 
     pub fn client_gone(&mut self, host: Host, life: u64, connection: u64) {
-        if let Some(process) = self.machines[host].process_of(life) {
-            process.server.client_closed(connection);
+        if let Some((server, connection)) = self.server_of(host, life, connection) {
+            server.client_closed(connection);
             self.plan_turns(host);
         }
     }
@@ -83,7 +103,7 @@ impl Simulation {
         }
     }
 
-    fn disconnect(&mut self, client: usize) {
+    pub fn disconnect(&mut self, client: usize) {
         if let Some((connection, _)) = self.clients[client].connection {
             if let Some((host, life, _)) = self.connections.remove(&connection) {
                 let delay_us = self.network.client_delay_us();
@@ -110,6 +130,7 @@ impl Simulation {
     pub fn connections_broken(&mut self, host: Host) {
         self.forwarders_broken(host);
         self.lines_broken(host);
+        self.taps_broken(host);
         self.visitors.notices.extend(self.plan.group.map(|_| (host, Notice::Ended)));
         let broken: Vec<(u64, usize)> =
             self.connections.iter().filter(|(_, to)| to.0 == host).map(|(id, to)| (*id, to.2)).collect();
@@ -135,6 +156,8 @@ impl Simulation {
             self.visitors.notices.push((host, Notice::Sent { link, delivery }));
         } else if let Some(line) = self.line_of(connection) {
             self.deliver_to_restore(line, delivery);
+        } else if self.gateways.has_tap(connection) {
+            self.deliver_to_tap(connection, delivery, delay_us);
         } else {
             self.deliver_to_forwarder(connection, delivery, self.now_us() + delay_us);
         }

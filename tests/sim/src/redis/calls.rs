@@ -1,4 +1,5 @@
-//! Models `src/redis/admin/{groups,changes}.rs`: joins the real `RAFT.STEP` and `RAFT.CHANGES` to the simulated server.
+//! Models `src/redis/admin/{groups,changes}.rs`: joins the real `RAFT.STEP`, `RAFT.CHANGES` and `RAFT.TAP` to the simulated
+//! server.
 
 use super::commands::{Master, Reply};
 use super::dataset::{fnv, MAP_DB, TEXT_TAG};
@@ -11,6 +12,7 @@ use redisraft::groups::steps::{Context, GroupServer, Steps};
 use redisraft::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft::model::bridge::changes::{Call, ChangesOutcome};
 use redisraft::model::bridge::ToNode;
+use redisraft::model::tap;
 use redisraft::random::split_mix;
 use redisraft::resp::{self, parse_long_reply};
 use redisraft::server::dispatch::Admits;
@@ -31,7 +33,7 @@ pub struct Calls {
     steps: Steps,
     /// The map that the threads of this process have.
     shown: Option<Rc<Map>>,
-    /// The connections that have sent `RAFT.CHANGES`.
+    /// The connections that have sent `RAFT.CHANGES` or `RAFT.TAP`.
     readers: BTreeSet<u64>,
 }
 
@@ -56,7 +58,10 @@ impl Server {
         }
         self.calls.readers.insert(id);
         self.connections.get_mut(&id).expect("it asks").reads_changes = Some(call.number);
-        turn.bridge.tell_raft(ToNode::Changes(call, changes::parse(&words[1..]).expect("a question")));
+        turn.bridge.tell_raft(match words[0] == tap::COMMAND.as_bytes() {
+            true => ToNode::Tap(call, tap::Question::decode(&words[1..]).expect("a question")),
+            false => ToNode::Changes(call, changes::parse(&words[1..]).expect("a question")),
+        });
     }
 
     fn step(&mut self, id: u64, words: &[&[u8]], is_own: bool, turn: &mut Turn) -> Reply {

@@ -5,6 +5,7 @@
 
 use super::dataset::{Dataset, LIST_DB, TEXT_DB};
 use super::stream::Stream;
+use crate::jobs::QUEUE;
 use redisraft::groups::call::Words;
 use redisraft::model::touched::name_of;
 use redisraft::resp;
@@ -58,9 +59,27 @@ pub enum Step {
     WatchOnly,
     Multi,
     Exec,
+    /// `RPUSH` of a job to the one queue.
+    Push {
+        value: u64,
+    },
+    /// `BLPOP` of that queue. Here and below, `value` tells the request from all others.
+    Pop {
+        value: u64,
+        timeout_ms: u64,
+    },
+    /// `PUBLISH`, by the client of a gateway.
+    Publish {
+        value: u64,
+    },
+    /// A read or a write that kills the server. Where the atlas forbids that, it does nothing.
+    Poison {
+        value: u64,
+        writes: bool,
+    },
     /// What a forwarding node adds to the requests of its clients: a tag, an errand, or the command that spoils a transaction.
     OfNode(Words),
-    /// `RAFT.STEP`, `RAFT.CHANGES` or `RAFT.RESTORING`, by a thread of the server's own process or of another one.
+    /// `RAFT.STEP`, `RAFT.CHANGES`, `RAFT.TAP` or `RAFT.RESTORING`, by a thread of the server's own process or of another one.
     Call {
         words: Words,
         is_own: bool,
@@ -69,7 +88,12 @@ pub enum Step {
 
 impl Step {
     pub fn may_write(&self) -> bool {
-        self.known().class == Class::Write
+        matches!(self.known().class, Class::Write | Class::Blocking { .. } | Class::Publish)
+    }
+
+    /// Whether the committed log judges its reply, as it touches no bundle.
+    pub fn is_outside_bundles(&self) -> bool {
+        matches!(self, Step::Push { .. } | Step::Pop { .. } | Step::Publish { .. } | Step::Poison { .. })
     }
 
     /// The name, as far as it makes a difference to the module.
@@ -78,7 +102,8 @@ impl Step {
             Step::WatchOnly => b"WATCH",
             Step::Multi => b"MULTI",
             Step::Exec => b"EXEC",
-            Step::OfNode(words) if words.len() > 1 => b"RAFT.FORWARD",
+            Step::Publish { .. } => b"PUBLISH",
+            Step::OfNode(words) if words[0] == b"RAFT.FORWARD" => b"RAFT.FORWARD",
             _ => b"DATA",
         }
     }
@@ -88,12 +113,16 @@ impl Step {
         let (class, shows) = match self {
             Step::Get | Step::ReadAll | Step::Watch => (Class::Read, Shows::Keys),
             Step::WatchOnly | Step::Multi => (Class::Transaction, Shows::Nothing),
-            Step::OfNode(words) if words.len() == 1 => (Class::Unknown, Shows::Nothing),
+            Step::OfNode(words) if words[0] != b"RAFT.FORWARD" => (Class::Unknown, Shows::Nothing),
             Step::Exec | Step::Call { .. } | Step::OfNode(_) => (Class::Local, Shows::Nothing),
+            Step::Pop { .. } => (Class::Blocking { write: true }, Shows::Anything),
+            Step::Publish { .. } => (Class::Publish, Shows::Nothing),
+            Step::Poison { writes: false, .. } => (Class::Read, Shows::Keys),
             _ => (Class::Write, Shows::Anything),
         };
         let is_script = matches!(self, Step::WriteAll { .. });
-        let (step, is_plain) = (commands::Step::of(self.name()), shows != Shows::Nothing && !is_script);
+        let (step, is_plain) =
+            (commands::Step::of(self.name()), matches!(class, Class::Read | Class::Write) && !is_script);
         Known { class, step, shows, is_script, is_plain, ..Known::UNKNOWN }
     }
 }
@@ -113,6 +142,10 @@ impl Request {
             Step::WatchOnly => (8, 0, 0),
             Step::Multi => (9, 0, 0),
             Step::Exec => (10, 0, 0),
+            Step::Push { value } => (11, value, 0),
+            Step::Pop { value, timeout_ms } => (12, value, timeout_ms),
+            Step::Publish { value } => (13, value, 0),
+            Step::Poison { value, writes } => (14 + u64::from(writes), value, 0),
             Step::Watch | Step::CompareAndSet { .. } | Step::Call { .. } | Step::OfNode(_) => {
                 (u64::MAX, 0, 0)
             }
@@ -151,6 +184,10 @@ impl Request {
             8 => Step::WatchOnly,
             9 => Step::Multi,
             10 => Step::Exec,
+            11 => Step::Push { value },
+            12 => Step::Pop { value, timeout_ms: ttl_ms },
+            13 => Step::Publish { value },
+            14 | 15 => Step::Poison { value, writes: kind == 15 },
             _ => panic!("a transaction is forwarded only command by command"),
         };
         Request { origin, number, bundle: bundle as u32, step }
@@ -281,6 +318,8 @@ pub fn slot_of(bundle: u32) -> u16 {
 pub fn keys_of(bundle: u32, step: &Step) -> Vec<Vec<u8>> {
     let kinds = match step {
         Step::Multi | Step::Exec | Step::Call { .. } | Step::OfNode(_) => "",
+        Step::Push { .. } | Step::Pop { .. } => return vec![QUEUE.into()],
+        Step::Publish { .. } => "",
         Step::ReadAll | Step::WriteAll { .. } => "rcl",
         Step::Increment => "c",
         Step::Append { .. } => "l",
@@ -345,6 +384,13 @@ impl Master<'_> {
             }
             Step::WatchOnly | Step::Multi | Step::Exec => unreachable!("the server keeps the transaction"),
             Step::Call { .. } | Step::OfNode(_) => unreachable!("the module answers a call"),
+            Step::Push { value } => {
+                Reply::Number(self.write(LIST_DB, &[b"RPUSH", QUEUE, value.to_string().as_bytes()]))
+            }
+            Step::Pop { value, .. } => {
+                Reply::Register(Some(self.write(LIST_DB, &[b"LPOP", QUEUE, value.to_string().as_bytes()])))
+            }
+            Step::Publish { .. } | Step::Poison { .. } => Reply::Ok,
             Step::Set { value } => self.set(&register, *value, None),
             Step::SetExpiring { value, ttl_ms } => self.set(&register, *value, Some(self.wall_ms + ttl_ms)),
             Step::Delete => Reply::Number(self.write(TEXT_DB, &[b"DEL", &register])),

@@ -308,6 +308,13 @@ impl Dataset {
                 self.replace(key, Some(Item { value: Value::List(list), expires_at_ms: None }));
                 length
             }
+            // The last word is no count, but the number of the pop, for `jobs.rs`.
+            (b"LPOP", Some(Value::List(list))) => {
+                let (first, rest) = (number(&list[0]), list[1..].to_vec());
+                let rest = (!rest.is_empty()).then_some(Value::List(rest));
+                self.replace(key, rest.map(|value| Item { value, expires_at_ms: None }));
+                first
+            }
             (name, present) => panic!("{} on {present:?}", String::from_utf8_lossy(name)),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::commands::{keys_read, Master, Reply, Request, Step, Watched};
 use super::output::client;
-use super::server::{Role, Server, Turn, LEADER_WAIT_US};
+use super::server::{Poisoned, Role, Server, Turn, LEADER_WAIT_US};
 use super::slots::Checked;
 use crate::coverage;
 use redisraft::model::bridge::changes::Call;
@@ -36,6 +36,8 @@ impl Server {
             Fact::ShowsSenders => self.runs_natively,
             Fact::IsPaused => self.pause.is_some(),
             Fact::IsBusy | Fact::IsInCommand | Fact::RunsScript => self.script.is_some(),
+            Fact::Blocks => true,
+            Fact::IsNode => self.proxy.forwarding.nodes.has(id),
             Fact::IsQueuing => self.connections[&id].queue.is_some(),
             _ => false,
         }
@@ -185,7 +187,8 @@ impl Server {
             dispatch::Turn::Executes(_) => {
                 match wrapped::execution(&request.step.known(), self.facts_of_wrapped(id, &request, is_fresh))
                 {
-                    Execution::SendsHere => self.reply(id, request.number, Reply::NoLeader),
+                    Execution::SendsHere => self.send_here(id, &request, turn),
+                    Execution::Blocks => self.pop_or_block(id, request, turn),
                     _ => self.execute(id, Filtered { request, is_wrapped: true }, turn),
                 }
             }
@@ -216,6 +219,12 @@ impl Server {
             turn.outcome.executed.push((request.origin, request.number));
         } else if command.is_wrapped {
             self.mirror(id, request);
+        }
+        if let (Step::Poison { value, .. }, true, None) =
+            (&request.step, self.may_be_poisoned, &turn.outcome.poisoned)
+        {
+            turn.outcome.poisoned =
+                Some(Poisoned { value: *value, connection: id, deliveries: turn.outcome.deliveries.len() });
         }
         if known.is_script && !command.is_wrapped {
             coverage::mark("command of a script filtered");
@@ -277,6 +286,9 @@ impl Server {
             self.write_replies(true, turn);
             self.stream.offset = end;
         }
+        if matches!(request.step, Step::Push { .. }) {
+            self.serve_workers(turn);
+        }
     }
 
     fn facts_of_wrapped(&self, id: u64, request: &Request, is_fresh: bool) -> impl Fn(wrapped::Fact) -> bool {
@@ -285,7 +297,7 @@ impl Server {
         let (is_paused, is_readonly) = (self.pause.is_some(), self.clients.get(id).is_readonly);
         move |fact| match fact {
             wrapped::Fact::HasWaited => !is_fresh,
-            wrapped::Fact::CanBlock => true,
+            wrapped::Fact::CanBlock | wrapped::Fact::Blocks => true,
             wrapped::Fact::IsPaused => is_paused,
             wrapped::Fact::Follows => follows,
             wrapped::Fact::IsReadonly => is_readonly,

@@ -4,10 +4,11 @@ use super::commands::{Reply, Request, Step};
 use super::output::client;
 use super::receipts::nonce_of;
 use super::roles::Host;
-use super::server::{Server, Turn};
+use super::server::{Connection, Server, Turn};
 use crate::coverage;
-use redisraft::link::ForwardedSession;
+use redisraft::link::{Forward, ForwardedSession};
 use redisraft::model::bridge::receipts::SharedReceipts;
+use redisraft::model::bridge::ToLinks;
 use redisraft::model::status::{State, Status};
 use redisraft::server::commands::{self, Known};
 use redisraft::server::dispatch::Admits;
@@ -99,6 +100,23 @@ impl Server {
             }
             forwarding.run(host, call, || is_read_here)
         });
+        self.follow_route(id, request, route)
+    }
+
+    /// The request must come through the filter again. Forwarding takes a blocking command along instead.
+    pub(super) fn send_here(&mut self, id: u64, request: &Request, turn: &mut Turn) {
+        let arguments = request.arguments();
+        let words = [request.step.name(), &arguments];
+        let word = &|index: usize| words.get(index).copied();
+        let call = Call { client: id, class: request.step.known().class, word, is_fresh: false };
+        let route = self.forwarding(turn, |forwarding, host| forwarding.redirect(host, call));
+        if !self.follow_route(id, request, route) {
+            self.reply(id, request.number, Reply::NoLeader);
+        }
+    }
+
+    /// Returns whether forwarding has dealt with the request.
+    fn follow_route(&mut self, id: u64, request: &Request, route: Option<Route>) -> bool {
         match (route, self.connections.get_mut(&id)) {
             (None, _) => return false,
             (Some(Route::Taken), None) => {}
@@ -137,8 +155,12 @@ impl Server {
                 host.server.proxy.leaderless_us = now_us;
             }
             follower.end_turn(host);
+            let is_gateway = follower.recovered.get() > 0 && host.turn.bridge.status().gateway.is_some();
             let counts = [
-                (&follower.recovered, "reply taken from the log"),
+                (
+                    &follower.recovered,
+                    if is_gateway { "reply taken from a tap" } else { "reply taken from the log" },
+                ),
                 (&follower.resent, "command in doubt sent again"),
             ];
             counts
@@ -147,6 +169,24 @@ impl Server {
                 .for_each(|(_, name)| coverage::mark(name));
         });
         self.proxy.is_due = false;
+    }
+
+    /// The client of this node whose requests have this origin.
+    pub(super) fn forwarded_client(&mut self, origin: u64) -> Option<&mut Connection> {
+        self.connections.values_mut().find(|one| one.serves == origin && !one.forwarded.is_empty())
+    }
+
+    /// No command is sent again once the close of its client has reached this machine.
+    fn judge_batch(&mut self, batch: &Forward) {
+        for request in batch.commands.iter().map(|command| Request::decode(command)) {
+            let Some(client) = self.forwarded_client(request.origin) else { continue };
+            let is_repeated = (client.forwarded[0].0..=client.sent_through).contains(&request.number);
+            assert!(
+                !(is_repeated && client.closed),
+                "P14: {request:?} is sent again after its client has closed"
+            );
+            client.sent_through = client.sent_through.max(request.number);
+        }
     }
 
     /// The replies to the client's next forwarded requests.
@@ -200,12 +240,15 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             | Fact::Caches(_)
             | Fact::UndercountsBacklog
             | Fact::HasSentinelClients
-            | Fact::HasHungUp(_)
             | Fact::AwaitsLogin(_) => false,
+            Fact::HasHungUp(id) => server.connections.get(&id).is_some_and(|one| one.closed),
             // The replies to writes then wait for the feed.
-            Fact::HasTrackers => self.status().node_id % 2 == 0,
+            Fact::HasTrackers => self.status().node_id % 2 == 0 && self.status().gateway.is_none(),
             Fact::IsQueuing(id) => server.clients.get(id).transaction.is_some(),
-            Fact::HasReplies(id) => server.connections.get(&id).is_some_and(|one| one.output.has_replies()),
+            Fact::HasReplies(id) => {
+                let open = server.connections.get(&id).map(|one| &one.output);
+                open.or(server.freed_output.get(&id)).is_some_and(|output| output.has_replies())
+            }
             Fact::MayWatch(id) => server.clients.get(id).watches,
             Fact::IsSuspected(id) => server.clients.is_suspected(id),
             Fact::HasLostTransaction(id) => server.clients.get(id).has_lost_transaction(),
@@ -216,7 +259,12 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
     fn carry_out(&mut self, effect: Effect<Proxy>) {
         let Host { server, turn } = self;
         match effect {
-            Effect::TellRaft(message) => turn.bridge.tell_raft(message),
+            Effect::TellRaft(message) => {
+                if let ToLinks::Forward(batch) = &message {
+                    server.judge_batch(batch);
+                }
+                turn.bridge.tell_raft(message)
+            }
             Effect::Fill(id, replies) => {
                 let replies = server.numbered(id, replies);
                 if let Some(connection) = server.connections.get_mut(&id) {
@@ -246,7 +294,13 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             }
             Effect::Doom(id) => server.clients.change(id, |client| client.is_closing = true),
             Effect::CutOff(id) => {
-                coverage::mark("client disconnected by forwarding");
+                let is_abandoned =
+                    server.connections.get(&id).is_some_and(|one| one.closed && !one.forwarded.is_empty());
+                coverage::mark(if is_abandoned {
+                    "command of a closed client dropped"
+                } else {
+                    "client disconnected by forwarding"
+                });
                 server.cut_off(id, turn);
             }
             Effect::DisconnectLater(id) => {
@@ -326,15 +380,15 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
     }
 
     fn blocks(&self, _: &[&[u8]]) -> bool {
-        unreachable!("no client waits for keys")
+        true
     }
 
     fn subscribers(&self, _: &[u8], _: bool) -> i64 {
-        unreachable!("no client publishes")
+        0
     }
 
     fn publish_here(&mut self, _: &[&[u8]]) -> Option<i64> {
-        unreachable!("no client publishes")
+        unreachable!("each leader takes the messages of gateways")
     }
 
     fn forwarded_session(&self) -> ForwardedSession {

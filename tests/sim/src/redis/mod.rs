@@ -7,12 +7,14 @@
 //!
 //! Each server yields in the middle of commands, and expires keys after its batch is closed.
 
+mod blocking;
 mod calls;
 mod commands;
 pub mod dataset;
 pub mod dump;
 mod filter;
 mod forwarding;
+mod gateway;
 mod interruptions;
 pub mod keyspace;
 mod maxmemory;

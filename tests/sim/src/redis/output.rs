@@ -122,7 +122,15 @@ impl Server {
 
     /// The server writes to a node for a receipt. Only a gate that keeps as much as it may excuses a reply that stays.
     pub(super) fn flush(&mut self, id: u64, turn: &mut Turn) {
-        self.connections.get_mut(&id).expect("it has replies").output.is_refused = false;
+        let (socket, copies) = (client(id).socket, &self.proxy.copies);
+        if copies.is_diverted(socket) {
+            coverage::mark("reply of a lost connection logged");
+            let open = self.connections.get_mut(&id).map(|connection| &mut connection.output);
+            let output = open.or(self.freed_output.get_mut(&id)).expect("it has replies");
+            return output.wrote((output.produced - output.written) as usize, socket, copies);
+        }
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        connection.output.is_refused = false;
         self.gate.begin_flush(client(id));
         self.write_to(id..=id, Moment { offset: self.stream.offset, is_yielding: false }, turn);
         self.gate.end_flush(client(id));

@@ -53,6 +53,8 @@ impl Server {
         let can_run =
             !self.proxy.forwarding.nodes.is_fenced(id) && self.gate.is_open() && self.script.is_none();
         match &words[..] {
+            // The probe of a gateway.
+            [name] if name == b"RAFT.FORWARD" => self.reply(id, 0, Reply::Ok),
             [_] => {
                 self.connections.get_mut(&id).expect("it asks").is_spoiled = true;
                 self.reply(id, 0, Reply::Stopped("ERR unknown command".into()))
@@ -68,6 +70,11 @@ impl Server {
                 let ticket = self.new_ticket();
                 self.connections.get_mut(&id).expect("it asks").ticket = Some(ticket);
                 turn.bridge.tell_raft(ToNode::Watched(ticket, question));
+            }
+            [_, verb] if verb == b"RECALL" => {
+                let forwarding = self.proxy.forwarding.clone();
+                self.unblock_workers(|worker| forwarding.nodes.recall(worker));
+                self.reply(id, 0, Reply::Ok);
             }
             [_, _, nonce, batch] => {
                 coverage::mark("connection closed by the leader for a node");
@@ -123,6 +130,11 @@ impl Server {
         unanswered.for_each(|(_, losses)| *losses += 1);
     }
 
+    /// A shutdown ends the blocking command of the client with this origin.
+    pub fn note_hang_up(&mut self, origin: u64) {
+        self.forwarded_client(origin).into_iter().for_each(|client| client.is_hung_up = true);
+    }
+
     pub(super) fn take_logged(&mut self, logged: Vec<Logged>, turn: &mut Turn) {
         self.proxy.has_skipped_entries |= logged.contains(&Logged::Gap);
         self.forwarding(turn, |all, host| all.follower.logged(host, logged));
@@ -159,8 +171,11 @@ impl Server {
                 let losses = connection.forwarded.front().map_or(0, |(_, losses)| *losses);
                 assert!(losses >= MAX_LOSSES, "client {id} is given up after {losses} lost connections");
             }
-            Disconnect::Shutdown => panic!("client {id} is not answered, and waits for no key"),
             Disconnect::HungUp => assert!(connection.closed, "client {id} is given up, and is still there"),
+            Disconnect::Shutdown => assert!(
+                connection.is_hung_up,
+                "client {id} is not answered, and no shutdown has ended its wait"
+            ),
             Disconnect::Transaction => {}
         }
     }

@@ -54,7 +54,7 @@ impl Server {
             }
             ToMain::Logged(logged) => self.take_logged(logged, turn),
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
-            ToMain::Heard(_) => unreachable!("no simulated server is a gateway"),
+            ToMain::Heard(heard) => turn.outcome.heard.extend(heard),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);
@@ -219,6 +219,7 @@ impl roles::Host for Host<'_, '_> {
         }
         self.server.refuse_paused(self.turn);
         self.server.redirect_postponed();
+        self.server.unblock_workers(|_| true);
     }
 
     fn leave_cluster(&mut self) {

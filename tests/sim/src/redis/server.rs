@@ -1,5 +1,6 @@
 //! One server process as its main thread sees it: connections, dataset, stream, gate, and the turns of the event loop.
 
+use super::blocking::BlockedPop;
 use super::calls::Calls;
 use super::commands::{Master, Reply, Request, Watched};
 use super::dataset::Dataset;
@@ -26,6 +27,7 @@ use crate::plan::{Habits, Inability, Plan};
 use crate::process::RaftEvent;
 use crate::random::Random;
 use redisraft::model::bridge::{Answer, Bridge, Ticket};
+use redisraft::model::tap::Heard;
 use redisraft::server::clients::Clients;
 use redisraft::server::gate::{Gate, Limits, Mark, Parcel, Socket};
 use redisraft::server::pause::Postponed;
@@ -76,6 +78,17 @@ pub struct Outcome {
     pub notices: Vec<Notice>,
     /// The server has forked.
     pub child: Option<Child>,
+    pub poisoned: Option<Poisoned>,
+    /// What a gateway gives its subscribers.
+    pub heard: Vec<Heard>,
+}
+
+/// The server has died of a poison command in the middle of its turn.
+pub struct Poisoned {
+    pub value: u64,
+    pub connection: u64,
+    /// So many of the turn's deliveries had left by then.
+    pub deliveries: usize,
 }
 
 /// What a turn works with.
@@ -106,6 +119,11 @@ pub(super) struct Connection {
     pub is_spoiled: bool,
     /// The numbers of the requests that forwarding has taken and not answered, each with the connections that were lost since.
     pub forwarded: VecDeque<(u64, u32)>,
+    /// The number of the last request that forwarding has sent.
+    pub sent_through: u64,
+    /// A shutdown has ended its wait at the leader.
+    pub is_hung_up: bool,
+    pub pop: Option<BlockedPop>,
     /// Forwarding has blocked it.
     pub is_forwarding: bool,
     /// Waits for a leader, or at a fence, with this request until this time.
@@ -120,7 +138,8 @@ pub(super) struct Connection {
     pub ticket: Option<Ticket>,
     /// The origin of its last request. The connection of a node serves one client after the other.
     pub serves: u64,
-    closed: bool,
+    /// The close of its client has reached the machine.
+    pub closed: bool,
 }
 
 impl Connection {
@@ -132,6 +151,13 @@ impl Connection {
             || self.reads_changes.is_some()
             || self.ticket.is_some()
             || self.is_forwarding
+            || self.pop.is_some()
+    }
+
+    /// Whether the server's next read finds the end of the connection. It reads a blocked client too.
+    fn is_at_end(&self, habits: &Habits) -> bool {
+        let waits = habits.models_closes && (self.is_forwarding || self.pop.is_some());
+        self.closed && !self.output.is_parked && (waits || self.inbox.is_empty() && self.is_read())
     }
 
     /// The origin and number of the request that a pause holds back.
@@ -182,6 +208,8 @@ pub struct Server {
     pub(super) registered: Postponed,
     /// The connections that were closed in this turn.
     freed: Vec<u64>,
+    /// Their output, which a receipt may still need.
+    pub(super) freed_output: BTreeMap<u64, Output>,
     /// PSYNC names the stream; else it asks for everything.
     pub(super) has_history: bool,
     pub(super) connections: BTreeMap<u64, Connection>,
@@ -202,12 +230,14 @@ pub struct Server {
     /// The next REPLICAOF NO ONE fails.
     pub refuse_promotion: bool,
     pub inability: Option<Inability>,
+    /// A poison command kills it in this turn.
+    pub may_be_poisoned: bool,
     pub(super) feed_token: Vec<u8>,
     acknowledge_at_us: u64,
-    expire_at_us: u64,
+    pub(super) expire_at_us: u64,
     /// `repl-ping-replica-period`.
     ping_period_us: u64,
-    ping_at_us: u64,
+    pub(super) ping_at_us: u64,
     pub(super) pings_as_it_follows: bool,
     woken: bool,
     tickets: u64,
@@ -265,6 +295,7 @@ impl Server {
             pause: None,
             registered: Postponed::default(),
             freed: Vec::new(),
+            freed_output: BTreeMap::new(),
             has_history,
             connections: BTreeMap::new(),
             limits,
@@ -278,6 +309,7 @@ impl Server {
             cron_at_us: now_us,
             refuse_promotion: false,
             inability: None,
+            may_be_poisoned: false,
             feed_token,
             acknowledge_at_us: now_us,
             expire_at_us: now_us,
@@ -363,7 +395,8 @@ impl Server {
         let can = |connection: &Connection| {
             let idle = connection.is_read() && !connection.output.is_parked;
             let asks = !connection.inbox.is_empty() && !paused;
-            idle && (asks || (connection.closed && connection.inbox.is_empty()))
+            idle && asks
+                || connection.is_at_end(&self.habits)
                 || connection.output.can_write()
                 || connection.postponed.is_some() && self.gate.is_open() && !paused
                 || connection.paused.is_some() && self.pause.is_none() && !paused
@@ -405,6 +438,8 @@ impl Server {
         }
         self.go_on_evicting(turn);
         self.end_pause_if_due(turn);
+        self.time_workers_out(turn);
+        self.serve_workers(turn);
         self.run_postponed(turn);
         self.run_paused(turn);
         self.pause_by_chance(turn);
@@ -415,6 +450,10 @@ impl Server {
     }
 
     fn end_turn(&mut self, turn: &mut Turn) {
+        // A reset may be read right after a command, whose reply is not written yet.
+        if self.habits.models_closes {
+            self.free_closed(turn);
+        }
         self.run_woken(turn);
         self.read_feed(turn);
         // Before the server sleeps and writes to its clients.
@@ -465,7 +504,8 @@ impl Server {
             Role::Replica(_) => self.acknowledge_at_us,
             Role::Master => self.expire_at_us.min(self.ping_at_us),
         };
-        let waiting = waiting.into_iter().chain(self.full.values().copied()).min();
+        let pops = self.connections.values().filter_map(|one| Some(one.pop.as_ref()?.until_us));
+        let waiting = waiting.into_iter().chain(pops).chain(self.full.values().copied()).min();
         self.cron_at_us.min(pause).min(role).min(waiting.unwrap_or(u64::MAX)).min(self.reads.deadline_us())
     }
 
@@ -637,16 +677,17 @@ impl Server {
 
     /// The server frees the clients that have gone, whatever the gate keeps for them.
     fn free_closed(&mut self, turn: &mut Turn) {
-        let is_gone =
-            |one: &Connection| one.closed && !one.output.is_parked && one.inbox.is_empty() && one.is_read();
-        let gone: Vec<u64> =
-            self.connections.iter().filter(|(_, one)| is_gone(one)).map(|(id, _)| *id).collect();
+        let ended = self.connections.iter().filter(|(_, one)| one.is_at_end(&self.habits));
+        let mut gone: Vec<u64> = ended.map(|(id, _)| *id).collect();
+        // The gate lets the server read no client that has a placeholder.
+        gone.retain(|id| !self.habits.models_closes || !self.gate.refuses(client(*id).socket, true));
         gone.into_iter().for_each(|id| self.cut_off(id, turn));
         for id in std::mem::take(&mut self.freed) {
             self.clients.forget(id);
             self.forget_reader(id, turn);
             self.registered.remove(id);
             self.forwarding(turn, |all, host| all.forget(host, id));
+            self.freed_output.remove(&id);
         }
     }
 
@@ -659,7 +700,9 @@ impl Server {
         }
         self.freed.push(id);
         turn.outcome.unlogged.extend(self.connections.get(&id).and_then(Connection::postponed_request));
-        if self.connections.remove(&id).is_some_and(|connection| !connection.closed) {
+        let Some(Connection { output, closed, .. }) = self.connections.remove(&id) else { return };
+        self.freed_output.insert(id, output);
+        if !closed {
             turn.outcome.deliveries.push(Delivery::Closed { connection: id });
         }
     }

@@ -5,6 +5,7 @@ use super::commands::Step;
 use super::output::client;
 use super::server::{Server, Turn};
 use crate::coverage;
+use crate::messages::payload_of;
 use redisraft::resp;
 use redisraft::server::dispatch::Admits;
 use redisraft::server::gate::{Gate, Hears, Message, Moment, Origin, Sent, Shows, Socket, Written};
@@ -113,15 +114,18 @@ impl Server {
 
     /// A step has been executed.
     pub(super) fn publish_result(&mut self, step: &Step) {
-        if let Step::WriteAll { value } = step {
-            self.publish(format!("written {value}").as_bytes(), true);
+        match step {
+            Step::WriteAll { value } if self.subscriber.is_some() => {
+                self.publish(format!("written {value}").as_bytes(), true)
+            }
+            Step::Publish { value } => self.publish(&payload_of(*value), false),
+            _ => {}
         }
     }
 
     fn publish(&mut self, payload: &[u8], is_of_script: bool) {
-        let Some(subscriber) = &mut self.subscriber else { return };
         self.stream.propagate(0, &[b"PUBLISH", CHANNEL, payload]);
-        if subscriber.is_connected {
+        if let Some(subscriber) = self.subscriber.as_mut().filter(|subscriber| subscriber.is_connected) {
             let mut frame = Vec::new();
             resp::encode_command(&mut frame, &[b"message", CHANNEL, payload]);
             subscriber.output.extend(frame);

@@ -1,0 +1,120 @@
+//! The faults that aim at forwarding, in seeds with `gateways`, `workers` or `timeouts`.
+//!
+//! * One connection to a living leader is reset, whether it is idle, carries a batch or waits for a job.
+//! * A *poison* command kills each leader that executes it. It may cost two leaders, and never a third. Once a dying
+//!   leader has named the command to the forwarding node, it costs no further one (P16).
+//! * Clients have timeouts that are shorter than a failover. `redis/forwarding.rs` judges what becomes of their commands.
+
+use crate::coverage;
+use crate::disk::Crash;
+use crate::features::Feature;
+use crate::network::Host;
+use crate::plan::Plan;
+use crate::random::Random;
+use crate::simulation::{Event, Simulation};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A command may cost so many leaders, if they die without a word.
+const MAX_VICTIMS: u64 = 2;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ForwardingPlan {
+    /// Of a thousand requests, so many push or pop a job, and so many are poison.
+    pub jobs_per_mille: u64,
+    pub poison_per_mille: u64,
+    /// The mean time between two resets; 0: there are none.
+    pub reset_period_us: u64,
+    /// So many of the clients wait for a reply for `timeout_us` only.
+    pub impatient_clients: usize,
+    pub timeout_us: u64,
+    /// The seed goes on until the idle connections are closed.
+    pub ends_idle: bool,
+}
+
+impl Plan {
+    pub fn draw_forwarding(&mut self, calm: bool, random: &mut Random) {
+        let mut plan = ForwardingPlan { ends_idle: random.chance(100), ..ForwardingPlan::default() };
+        self.habits.models_closes = true;
+        if self.has(Feature::Gateways) || self.has(Feature::Workers) {
+            (self.habits.proxies, self.habits.spells_transactions) = (true, true);
+            self.habits.leader_wait_us = *random.pick(&[100_000, 1_000_000, 3_000_000]);
+        }
+        if self.has(Feature::Workers) {
+            plan.jobs_per_mille = *random.pick(&[100, 300]);
+        }
+        if self.has(Feature::Timeouts) {
+            plan.impatient_clients = random.between(1, 2) as usize;
+            plan.timeout_us = *random.pick(&[20_000, 50_000, 150_000]);
+        }
+        if self.habits.proxies && !calm {
+            plan.poison_per_mille = *random.pick(&[0, 0, 1, 4]);
+            plan.reset_period_us = *random.pick(&[0, 50_000, 500_000]);
+        }
+        self.forwarding = plan;
+    }
+}
+
+pub struct ForwardingFaults {
+    random: Random,
+    /// How many leaders each poison command has killed.
+    victims: BTreeMap<u64, u64>,
+    /// The commands whose forwarding node has heard a leader name them.
+    blamed: BTreeSet<u64>,
+}
+
+impl ForwardingFaults {
+    pub fn new(seed: u64) -> ForwardingFaults {
+        ForwardingFaults { random: Random::new(seed, 501), victims: BTreeMap::new(), blamed: BTreeSet::new() }
+    }
+}
+
+impl Simulation {
+    /// Resets one connection, and plans the next reset.
+    pub fn reset_connection(&mut self) {
+        let (open, random) = (self.forwarders.ids(), &mut self.forwarding_faults.random);
+        if self.healed {
+            return;
+        }
+        self.queue.after(random.below(2 * self.plan.forwarding.reset_period_us), Event::ResetConnection);
+        if !open.is_empty() {
+            coverage::mark("forwarding connection reset");
+            // Either end may learn of the reset long before the other.
+            let delays_us = [(); 2].map(|()| random.long_tailed(3_000));
+            let id = *random.pick(&open);
+            self.reset_forwarder(id, delays_us);
+        }
+    }
+
+    /// Whether a poison command may kill the process on this machine now.
+    pub fn may_be_poisoned(&self, host: Host) -> bool {
+        self.plan.forwarding.poison_per_mille > 0 && !self.healed && self.atlas_allows_end(host)
+    }
+
+    /// The leader on this machine has executed the poison command with the number `value`.
+    pub fn die_of_poison(&mut self, host: Host, connection: u64, value: u64) {
+        log::info!("dies of poison command {value}");
+        assert!(
+            !self.forwarding_faults.blamed.contains(&value),
+            "P16: poison command {value} is blamed, and sent again"
+        );
+        let victims = self.forwarding_faults.victims.entry(value).or_default();
+        *victims += 1;
+        assert!(*victims <= MAX_VICTIMS, "P16: poison command {value} has killed {victims} leaders");
+        coverage::mark(if *victims == 1 {
+            "command killed a leader"
+        } else {
+            "command killed a second leader"
+        });
+        if self.forwarding_faults.random.chance(300) {
+            self.send_blame(connection, value);
+        }
+        self.crash_as(host, Crash::Process);
+    }
+
+    pub fn hear_blame(&mut self, connection: u64, value: u64) {
+        if self.report_blame(connection) {
+            coverage::mark("dying leader named a command");
+            self.forwarding_faults.blamed.insert(value);
+        }
+    }
+}

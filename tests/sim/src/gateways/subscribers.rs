@@ -1,0 +1,108 @@
+//! The subscribers of gateways, and their judge.
+//!
+//! A subscriber hears each message that is committed after its subscription, once and in the order of the log, until it is
+//! disconnected (A1, A6). `messages.rs` checks that each answered message is committed.
+
+use crate::coverage;
+use crate::network::Host;
+use crate::simulation::Simulation;
+use redisraft::model::status::State;
+use redisraft::model::tap::{Heard, Listens};
+use std::collections::BTreeSet;
+
+/// The committed messages in their order, each with the time of its commit.
+type Log = [(Vec<u8>, u64)];
+
+struct Subscriber {
+    gateway: Host,
+    since_us: u64,
+    heard: Vec<Vec<u8>>,
+}
+
+impl Subscriber {
+    /// Checks what it has heard, and returns the first message that it still lacks.
+    fn next_in<'l>(&self, log: &'l Log) -> Option<&'l [u8]> {
+        let (earlier, owed) = log.split_at(log.partition_point(|(_, at_us)| *at_us <= self.since_us));
+        let earlier: BTreeSet<_> = earlier.iter().map(|(payload, _)| payload).collect();
+        let mut owed = owed.iter().map(|(payload, _)| &payload[..]);
+        for heard in self.heard.iter().skip_while(|heard| earlier.contains(heard)) {
+            let next = owed.next().unwrap_or(b"nothing");
+            assert!(
+                heard == next,
+                "A6: the subscriber of gateway {} since {} us hears '{}' in the place of '{}'",
+                self.gateway,
+                self.since_us,
+                heard.escape_ascii(),
+                next.escape_ascii()
+            );
+        }
+        owed.next()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Subscribers {
+    connected: Vec<Subscriber>,
+    gone: Vec<Subscriber>,
+}
+
+impl Subscribers {
+    pub fn listens(&self, gateway: Host) -> Listens {
+        match self.connected.iter().any(|subscriber| subscriber.gateway == gateway) {
+            true => Listens::Messages,
+            false => Listens::Nothing,
+        }
+    }
+
+    /// As `src/redis/clients/gateway.rs` does.
+    pub fn deliver(&mut self, gateway: Host, heard: Heard) {
+        match heard {
+            Heard::Message { payload, .. } => {
+                for subscriber in self.connected.iter_mut().filter(|subscriber| subscriber.gateway == gateway)
+                {
+                    coverage::mark("message heard at a gateway");
+                    subscriber.heard.push(payload.clone());
+                }
+            }
+            Heard::Gap => {
+                coverage::mark("gateway told of a gap");
+                self.disconnect_all(gateway);
+            }
+            Heard::Lapse { .. } => panic!("gateway {gateway} has not asked for {heard:?}"),
+        }
+    }
+
+    pub fn disconnect_all(&mut self, gateway: Host) {
+        self.gone.extend(self.connected.extract_if(.., |subscriber| subscriber.gateway == gateway));
+    }
+
+    /// Names a connected subscriber that lacks a message.
+    pub fn lagging(&self, log: &Log) -> Option<String> {
+        self.connected.iter().find_map(|subscriber| {
+            let message = subscriber.next_in(log)?.escape_ascii();
+            Some(format!(
+                "A6: a subscriber of gateway {} stays connected without '{message}'",
+                subscriber.gateway
+            ))
+        })
+    }
+
+    pub fn judge(&self, log: &Log) {
+        self.connected.iter().chain(&self.gone).for_each(|subscriber| _ = subscriber.next_in(log));
+    }
+}
+
+impl Simulation {
+    /// Now and then all subscribers leave, so that the gateway stops asking for messages.
+    pub(super) fn subscribe_or_leave(&mut self, gateway: Host) {
+        let gateways = &mut self.gateways;
+        // A gateway admits no client before a member has answered.
+        let is_up = gateways.running[&gateway].process.world.bridge.status().state == State::Up;
+        if gateways.random.chance(200) {
+            gateways.subscribers.disconnect_all(gateway);
+        } else if is_up && gateways.random.chance(500) {
+            let since_us = self.queue.now_us();
+            gateways.subscribers.connected.push(Subscriber { gateway, since_us, heard: Vec::new() });
+        }
+    }
+}

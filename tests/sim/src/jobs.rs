@@ -1,0 +1,63 @@
+//! The judge of the feature `workers`: no job of a queue is lost or doubled.
+//!
+//! Each push and each pop has a number of its own, which its effect carries into the log. So the committed log tells
+//! which pop has taken which job, and each reply must say the same. A worker that is disconnected may lose its job, and
+//! `redis/receipts.rs` judges whether forwarding had a reason for that.
+
+use crate::coverage;
+use crate::history::Answered;
+use crate::redis::dataset::LIST_DB;
+use crate::redis::{Dataset, Reply, Step};
+use redisraft::groups::call::parse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The key of the queue.
+pub const QUEUE: &[u8] = b"jobs";
+
+#[derive(Default)]
+pub struct Jobs {
+    pushed: BTreeSet<u64>,
+    /// The job that each pop has taken.
+    taken: BTreeMap<u64, u64>,
+}
+
+impl Jobs {
+    /// Takes a committed command, before `dataset` executes it.
+    pub fn committed(&mut self, words: &[&[u8]], dataset: &Dataset) {
+        let number = |word| parse::<u64>(word).expect("a number");
+        match *words {
+            [b"RPUSH", QUEUE, job] => {
+                assert!(self.pushed.insert(number(job)), "P1: job {} is pushed twice", number(job))
+            }
+            [b"LPOP", QUEUE, pop] => {
+                let earlier = self.taken.insert(number(pop), dataset.list(LIST_DB, QUEUE)[0]);
+                assert_eq!(earlier, None, "P1: pop {} takes a second job", number(pop));
+            }
+            _ => {}
+        }
+    }
+
+    pub fn judge(&self, answered: &[Answered]) {
+        for Answered { step, reply, .. } in answered {
+            match (step, reply) {
+                (Step::Push { value }, _) => assert_eq!(
+                    self.pushed.contains(value),
+                    !reply.is_refusal(),
+                    "P1: the log contradicts {reply:?} to the push of job {value}"
+                ),
+                (Step::Pop { value, .. }, Reply::Register(Some(job))) => {
+                    coverage::mark("worker got its job");
+                    assert_eq!(
+                        self.taken.get(value),
+                        Some(job),
+                        "P2: pop {value} gets a job that it has not taken"
+                    );
+                }
+                (Step::Pop { value, .. }, _) => {
+                    assert_eq!(self.taken.get(value), None, "P1: pop {value} gets {reply:?}, and loses a job")
+                }
+                _ => {}
+            }
+        }
+    }
+}
