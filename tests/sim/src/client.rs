@@ -286,11 +286,7 @@ impl Client {
             history.refused(origin, number);
         }
         if step.is_outside_bundles() {
-            history.outside_bundles.push(Answered {
-                step: step.clone(),
-                reply: reply.clone(),
-                at_us: now_us,
-            });
+            history.outside_bundles.push(Answered { step: step.clone(), reply: reply.clone() });
         }
         if let Some(spelled) = self.spelled.as_mut().filter(|_| open.is_part) {
             match reply {

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Answered {
     pub step: Step,
     pub reply: Reply,
-    pub at_us: u64,
 }
 
 /// Events by bundle.

@@ -38,7 +38,7 @@ impl Jobs {
     }
 
     pub fn judge(&self, answered: &[Answered]) {
-        for Answered { step, reply, .. } in answered {
+        for Answered { step, reply } in answered {
             match (step, reply) {
                 (Step::Push { value }, _) => assert_eq!(
                     self.pushed.contains(value),

@@ -36,7 +36,7 @@ impl Messages {
 
     /// For the end of a seed, because a damaged disk can delay the judge's look at a committed entry.
     pub fn judge(&self, answered: &[Answered]) {
-        for Answered { step, reply, .. } in answered {
+        for Answered { step, reply } in answered {
             if let Step::Publish { value } = step {
                 let is_committed = self.committed_us.contains_key(&payload_of(*value));
                 assert_eq!(
