@@ -25,6 +25,8 @@ pub use place::Place;
 const LOG: &str = "raftlog";
 /// How long one node may take for INFO.
 pub const INFO_PATIENCE: Duration = Duration::from_secs(1);
+/// A digest reads the whole dataset. On a busy machine, digests that nobody has waited for would pile up at the node.
+const DIGEST_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The module of the former release, which `FORMER_MODULE` names.
 ///
@@ -346,7 +348,7 @@ impl Fleet {
 
     /// The digest of one node's dataset, if it answers.
     pub fn digest(&self, node: usize) -> Option<String> {
-        self.ask(node, "DEBUG DIGEST", INFO_PATIENCE).filter(|it| !it.is_error("")).map(|it| it.text())
+        self.ask(node, "DEBUG DIGEST", DIGEST_PATIENCE).filter(|it| !it.is_error("")).map(|it| it.text())
     }
 
     /// Whether a plain server holds the dataset of a converged cluster.
