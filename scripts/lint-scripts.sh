@@ -5,9 +5,16 @@ set -euo pipefail
 need shellcheck:shellcheck
 python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
 
-tools="$PWD/target/lint/scripts"
-[ -x "$tools/bin/tclint" ] || PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check \
-    --upgrade --target "$tools" mypy==2.5.0 py-rattler==0.30.0 ruff==0.17.8 tclint==0.9.0
+# install_with_pip DIRECTORY PROGRAM PACKAGE ..
+install_with_pip() {
+    [ -x "$1/bin/$2" ] || PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check \
+        --upgrade --target "$1" "${@:3}"
+}
+
+# mypy and tclint need different versions of one library.
+tools="$PWD/target/lint/scripts" tcl="$PWD/target/lint/tcl"
+install_with_pip "$tools" mypy mypy==2.5.0 py-rattler==0.30.0 ruff==0.17.8
+install_with_pip "$tcl" tclint tclint==0.9.0
 export PATH="$tools/bin:$PATH" PYTHONPATH="$tools"
 
 workflows="$PWD/target/lint/workflows"
@@ -18,5 +25,5 @@ shellcheck --exclude SC1091,SC2034 .ci/run scripts/{apps,bootstrap,demo,dependen
     scripts/{manual,matrix,oldest-rust,put-figures,redis-suite,release,rustc-wrapper,test,upgrade}.sh packaging/entrypoint.sh
 ruff check --quiet --no-cache scripts examples/pytest
 mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/*.py
-tclint --style-line-length 130 tests/suite
+PYTHONPATH="$tcl" "$tcl/bin/tclint" --style-line-length 130 tests/suite
 echo "the scripts pass their lints"
