@@ -7,7 +7,7 @@
 use crate::config::saved_files::GRANTED;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
-use crate::server::tap_rights::{self, has_rule};
+use crate::server::gateways::tap_rights::{self, has_rule};
 
 /// Gives every user the rights of [`GRANTED`].
 pub fn grant(ctx: &Ctx) {

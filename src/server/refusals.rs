@@ -1,7 +1,7 @@
 //! The commands that the module refuses for every user, and why.
 
 use super::commands::Class;
-use super::gateway_rules::{member_server, needs_dataset};
+use super::gateways::{member_server, needs_dataset};
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
 use crate::model::errors::{LOADING, NOT_SUPPORTED, REMOVED, WITNESS};

@@ -13,7 +13,7 @@ use crate::redis::clients::{description, wait, Serving};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::placeholder;
-use crate::server::tap_rights;
+use crate::server::gateways::tap_rights;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 

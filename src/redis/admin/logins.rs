@@ -11,7 +11,7 @@ use crate::redis::sys::api::{self, client_list, timers, Ctx, OwnedStr, Str};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
-use crate::server::gateway_rules;
+use crate::server::gateways;
 use crate::server::shared_config::logins::{Attempt, Connections};
 use crate::server::shared_config::Local;
 use std::cell::RefCell;
@@ -80,7 +80,7 @@ pub fn cannot_judge(ctx: &Ctx, state: &Admin, command: &[&Str]) -> bool {
     }
     let words: Vec<_> = command.iter().map(|word| word.bytes()).collect();
     let (status, server) = (state.serving.bridge.status(), ThisServer { ctx, state });
-    let refusal = gateway_rules::refusal_of_login(&words, &status, &state.sharing.local(), &server);
+    let refusal = gateways::refusal_of_login(&words, &status, &state.sharing.local(), &server);
     state.serving.login_refusal.set(refusal);
     refusal.is_some()
 }

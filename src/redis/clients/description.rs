@@ -5,7 +5,7 @@ use crate::model::server_description::{ServerDescription, Shortcoming};
 use crate::model::status::State;
 use crate::redis::clients::{forwarding, Serving};
 use crate::redis::sys::api::{info, Ctx, Str};
-use crate::server::gateway_rules::{self, member_server};
+use crate::server::gateways::{self, member_server};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
@@ -66,12 +66,11 @@ pub fn compare(ctx: &Ctx, state: &Serving) {
 #[inline]
 pub fn refusal_of_partial(ctx: &Ctx, state: &Serving, command: &[&Str]) -> Option<String> {
     let name = state.gateway.as_ref().and(command.first())?.bytes();
-    let status =
-        gateway_rules::covers_all_keys(&state.look_up(command), name).then(|| state.bridge.status())?;
+    let status = gateways::covers_all_keys(&state.look_up(command), name).then(|| state.bridge.status())?;
     if status.state != State::Up {
         state.description.early_clients.borrow_mut().insert(ctx.client_id());
     }
-    gateway_rules::refusal_of_partial(name, &status)
+    gateways::refusal_of_partial(name, &status)
 }
 
 /// Disconnects the clients whose waiting commands would have been refused after the first contact. Call this before

@@ -5,7 +5,7 @@ use crate::redis::config::{descriptors, module_settings, removed};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::notifications;
 use crate::redis::sys::process::{crash, signals};
-use crate::server::gateway_rules::{without_save, SHUTDOWN_SETTINGS};
+use crate::server::gateways::{without_save, SHUTDOWN_SETTINGS};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::OnceLock;

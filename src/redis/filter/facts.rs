@@ -13,7 +13,7 @@ use crate::redis::views::topology;
 use crate::server::clients::Client;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, local, Fact};
-use crate::server::gateway_rules::member_server;
+use crate::server::gateways::member_server;
 use crate::server::{refusals, scripts};
 use crate::views::replication::changes_info;
 

@@ -25,7 +25,7 @@
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
-//! | a login that a gateway cannot judge | `RAFT.FULL AUTH ..`: see `server/gateway_rules.rs` |
+//! | a login that a gateway cannot judge | `RAFT.FULL AUTH ..`: see `server/gateways/mod.rs` |
 //! | on a gateway: `SHUTDOWN SAVE` | `SHUTDOWN NOSAVE` |
 //! | `ACL DRYRUN <user> RAFT.TAP`, if the module would refuse that | the same for `RAFT.NODE` |
 //! | of a client whose login has ended | a name that the server refuses: see `server/shared_config/logins.rs` |
@@ -62,11 +62,11 @@ use crate::server::dispatch::local::{self, Rewrite};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
 use crate::server::forwarding::{OwnTransactions, Word};
 use crate::server::gate::Shows;
+use crate::server::gateways::tap_rights;
 use crate::server::once;
 use crate::server::refusals::denial;
 use crate::server::shared_config::IN_TRANSACTION;
 use crate::server::slots::{check::Pass, span::Span, KEY};
-use crate::server::tap_rights;
 use std::cell::Cell;
 
 pub struct Filter {

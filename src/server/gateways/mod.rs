@@ -2,6 +2,8 @@
 //!
 //! A gateway looks like a plain master. But its own dataset is empty, its users come late, and it reaches only one group.
 
+pub mod tap_rights;
+
 use super::commands::{Class, Known};
 use super::shared_config::logins::Attempt;
 use super::shared_config::Local;
