@@ -32,6 +32,9 @@ pub struct Quirks {
     pub digests_by_clock: bool,
     /// valkey-search indexes a write on a thread, and only a leader waits for that.
     indexes_late: bool,
+    /// Redis 8.8 and Valkey 9 put only a reference to a long string into a client's output, and do not count its length
+    /// there. All versions after Redis 8.0 and Valkey 8.1 are treated alike.
+    pub refers_to_strings: bool,
 }
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -91,6 +94,7 @@ impl Quirks {
             copies_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
+            refers_to_strings: server.is_none_or(|server| server.version >= [8, 2, 0]),
             indexes_late: has(Kind::Valkey, [0, 0, 0], LATER),
         }
     }

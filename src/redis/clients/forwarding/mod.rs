@@ -143,7 +143,7 @@ impl Host<Real> for Server<'_> {
             Fact::HasHungUp(id) => output::has_hung_up(id),
             Fact::AwaitsLogin(id) => state.awaits_login(id),
             Fact::HasReplies(id) => output::has_replies(id),
-            Fact::UndercountsBacklog => internals::io_jobs::are_found(),
+            Fact::UndercountsBacklog => state.quirks.refers_to_strings,
             Fact::MayWatch(id) => state.clients.get(id).watches,
             Fact::IsSuspected(id) => {
                 state.clients.is_suspected(id) || state.transactions.has_unseen_watch.get()

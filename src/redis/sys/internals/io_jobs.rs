@@ -55,11 +55,6 @@ pub fn find() -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the server is Valkey 9 or later.
-pub fn are_found() -> bool {
-    JOBS.get().is_some()
-}
-
 const UNKNOWN_CLIENT: &str = "the clients of this server differ from those that the module knows";
 
 /// Returns the positions of `io_read_state` and `nwritten` in a client that has zeros only where `resetClientIOState` has
