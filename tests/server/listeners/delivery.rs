@@ -1,8 +1,9 @@
 //! A subscriber gets each answered message, or is disconnected.
 
 use super::{assert_closed, listen};
+use crate::gateway::{ready, setup};
 use cluster::{
-    seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, Setup, CALM, PATIENCE,
+    seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, CALM, PATIENCE,
 };
 use std::time::Duration;
 
@@ -13,16 +14,7 @@ fn start(size: usize, settings: &[&str]) -> Cluster {
 }
 
 fn start_gateway(cluster: &Cluster) -> Server {
-    let module = Some(vec![
-        "gateway=yes".into(),
-        format!("seeds=127.0.0.1:{}", cluster.port(0)),
-        "leader-wait-ms=60000".into(),
-    ]);
-    let gateway = Server::start(Setup { module, ..Setup::with_module() });
-    wait_for("the gateway", PATIENCE, || {
-        gateway.connect().run("RAFT.HEALTH").text().contains("ready") && gateway.field("raft_state") == "up"
-    });
-    gateway
+    ready(setup(&[cluster.port(0)]).module_argument("leader-wait-ms=60000"))
 }
 
 /// Group `a` with one node, group `b` with two, and a gateway to `b`. Returns the ports of `b` and of its gateway too.
@@ -71,6 +63,7 @@ fn a_follower_that_skips_messages_by_a_snapshot_disconnects_its_subscribers() {
     cluster.isolate(&cluster.ids(), 2, Fault::Cut);
     let mut client = listen(cluster.port(0), &["SET k 1", "PUBLISH news missed", "SET k 2"]);
     wait_for("a compacted log", PATIENCE, || client.run("RAFT.DEBUG COMPACT").is_ok());
+    wait_for("a purged log", PATIENCE, || cluster.number(0, "raft_log_entries") < 2);
     cluster.proxy().heal_all();
     assert_closed(subscriber, "the subscriber");
 }
