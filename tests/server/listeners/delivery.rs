@@ -58,12 +58,17 @@ fn only_a_plain_publish_at_the_leader_is_answered_before_its_commit() {
 #[test]
 fn a_follower_that_skips_messages_by_a_snapshot_disconnects_its_subscribers() {
     let _serial = serial(seconds(240));
-    let cluster = start(3, &["log-keep-size=0"]);
+    let cluster = start(3, &["log-keep-size=0", "log-segment-size=65536"]);
     let subscriber = listen(cluster.port(2), &["SUBSCRIBE news"]);
     cluster.isolate(&cluster.ids(), 2, Fault::Cut);
     let mut client = listen(cluster.port(0), &["SET k 1", "PUBLISH news missed", "SET k 2"]);
+    let missed = cluster.last_index(0);
+    // Only whole segments are purged.
+    (0..4).for_each(|_| assert!(client.call(&["SET", "k", &"x".repeat(60_000)]).unwrap().is_ok()));
     wait_for("a compacted log", PATIENCE, || client.run("RAFT.DEBUG COMPACT").is_ok());
-    wait_for("a purged log", PATIENCE, || cluster.number(0, "raft_log_entries") < 2);
+    wait_for("a purged log", PATIENCE, || {
+        cluster.last_index(0) - cluster.number(0, "raft_log_entries") >= missed
+    });
     cluster.proxy().heal_all();
     assert_closed(subscriber, "the subscriber");
 }
