@@ -299,9 +299,9 @@ fn write_large_keys(cluster: &mut Cluster) -> i64 {
     client.run("RAFT.CHANGES").array()[0].integer() - 1
 }
 
-/// Confirms a swap to `entry` at a follower, and stops that node while the leader has a part of the keys. Returns the node,
-/// and the connection that awaits the outcome.
-fn hold_swap(cluster: &mut Cluster, entry: i64) -> (usize, Connection) {
+/// Confirms a swap to `entry` at a follower, and stops that node while the leader has a part of the keys, at `least` so
+/// many. Returns the node, and the connection that awaits the outcome.
+fn hold_swap(cluster: &mut Cluster, entry: i64, least: u64) -> (usize, Connection) {
     let (leader, asked) = (cluster.leader(), cluster.follower());
     let mut watcher = cluster.connect(leader);
     for _ in 0..10 {
@@ -310,7 +310,7 @@ fn hold_swap(cluster: &mut Cluster, entry: i64) -> (usize, Connection) {
         confirming.set_timeout(seconds(200)).unwrap();
         confirming.send(&next(&plan).split(' ').collect::<Vec<_>>()).unwrap();
         let begun = Instant::now();
-        while staged_keys(&mut watcher) < 2 && begun.elapsed() < seconds(10) {
+        while staged_keys(&mut watcher) < least && begun.elapsed() < seconds(10) {
             std::thread::yield_now();
         }
         cluster.server(asked).pause();
@@ -345,7 +345,7 @@ fn staged_keys_and_fields_expire_unnoticed() {
         let mut listeners: Vec<_> = (0..3).map(|node| cluster.connect(node)).collect();
         listeners.iter_mut().for_each(|listener| run_all(listener, "PSUBSCRIBE __keyevent@15__:*"));
 
-        let (asked, mut confirming) = hold_swap(&mut cluster, entry);
+        let (asked, mut confirming) = hold_swap(&mut cluster, entry, 200);
         let mut most = 0;
         wait_for("staged keys to expire", PATIENCE, || {
             let staged = staged_keys(&mut client);
@@ -370,7 +370,7 @@ fn write_to_a_spare_database_ends_the_swap_and_stays() {
     for changes_leader in [false, true] {
         let leader = cluster.leader();
         run_all(&mut cluster.connect(leader), "FLUSHALL");
-        let (asked, mut confirming) = hold_swap(&mut cluster, entry);
+        let (asked, mut confirming) = hold_swap(&mut cluster, entry, 2);
         let target = if changes_leader { 3 - leader - asked } else { leader };
         let mut client = cluster.connect(target);
         run_all(&mut client, "SELECT 15");
