@@ -340,3 +340,16 @@ fn a_flood_of_replies_is_served_in_parts() {
         served == CLIENTS
     });
 }
+
+#[test]
+fn one_broken_handshake_does_not_keep_other_clients_from_the_leader() {
+    let (mut node, (listener, address)) = (Node::new(1), listen());
+    node.links.forward(request(1, 1, &address));
+    accept_from(&listener, &mut node).expect(&mut node, GREETING);
+    assert!(matches!(outcome(&mut node, 1), BatchOutcome::NotSent(_)));
+    node.links.forward(request(2, 2, &address));
+    let mut server = admit(&listener, &mut node);
+    server.until(&mut node, |input| input.ends_with(b"v\r\n"));
+    server.send(b"+OK\r\n");
+    assert_eq!(outcome(&mut node, 2), reply("+OK\r\n"));
+}

@@ -42,6 +42,8 @@ pub const ONLY_FOR_NODES: &str = "ERR RAFT.FORWARD is for the nodes of this clus
 
 /// An address that has failed is not tried again for this long.
 const REST: Duration = Duration::from_millis(100);
+/// A connection that breaks in its handshake says little about the others. The address has failed after so many in a row.
+const MAX_BROKEN_HANDSHAKES: usize = MAX_FORWARDS_OPENING;
 
 /// A batch of commands of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,6 +122,8 @@ pub(super) struct Forwarder {
     questions: HashMap<String, u64>,
     /// The address that failed last, when it may be tried again, and why it failed.
     resting: Option<(String, Instant, String)>,
+    /// The handshakes that have failed since a connection last carried commands.
+    broken_handshakes: usize,
     /// The latest term that this server knows of.
     term: u64,
     pub connect_timeout: Duration,
@@ -161,6 +165,7 @@ impl Forwarder {
             names: Names::default(),
             questions: HashMap::new(),
             resting: None,
+            broken_handshakes: 0,
             term: 0,
             connect_timeout,
         }
@@ -348,7 +353,7 @@ impl Forwarder {
         (failed == address && *until > now).then(|| reason.clone())
     }
 
-    /// Opens queued connections, as far as there is room. A handshake that has failed ends those that were queued behind it.
+    /// Opens queued connections, as far as there is room. An address that has failed ends those that are queued for it.
     fn open_next(&mut self, reactor: &mut Reactor, now: Instant) {
         while self.opening.len() < MAX_FORWARDS_OPENING {
             let Some((_, client)) = self.queued.pop_first() else { return };
@@ -423,7 +428,10 @@ impl Forwarder {
         };
         let done = step(&mut connection.session, identity, reactor);
         match connection.session.step {
-            Step::Reply | Step::Command => drop(self.opening.remove(&client)),
+            Step::Reply | Step::Command => {
+                self.opening.remove(&client);
+                self.broken_handshakes = 0;
+            }
             _ => drop(self.opening.insert(client)),
         }
         let now = Instant::now();
@@ -450,7 +458,12 @@ impl Forwarder {
             }
             if let Failure::Broken(reason) = &failure {
                 self.names.doubt(&connection.address);
-                self.resting = Some((connection.address.clone(), now + REST, reason.clone()));
+                self.broken_handshakes += 1;
+                let is_unreachable =
+                    connection.session.step == Step::Connection || connection.deadline <= now;
+                if is_unreachable || self.broken_handshakes >= MAX_BROKEN_HANDSHAKES {
+                    self.resting = Some((connection.address.clone(), now + REST, reason.clone()));
+                }
             }
         }
         self.give_up(client, failure, reactor);
