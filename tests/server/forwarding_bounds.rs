@@ -78,8 +78,20 @@ fn a_gateway_stays_small_while_its_clients_read_long_replies() {
 #[test]
 fn a_gateway_takes_long_commands_only_as_fast_as_the_leader() {
     let _serial = serial(seconds(180));
-    let (_cluster, gateway) = start(|setup| setup);
-    pipeline(&gateway, 1, &[encode(&["SISMEMBER", "set", &"x".repeat(1_100_000)]), b":0\r\n".into()], 200);
+    let (mut cluster, gateway) = start(|setup| setup);
+    let commands = encode(&["SISMEMBER", "set", &"x".repeat(1_100_000)]).repeat(120);
+    let (mut stream, mut rest) = (connect(&gateway), &commands[..]);
+    stream.write_all(&encode(&["EXISTS", "set"])).unwrap();
+    expect(&stream, b":0\r\n", 1);
+    cluster.server(0).pause();
+    stream.set_write_timeout(Some(seconds(1) / 2)).unwrap();
+    while let Ok(count @ 1..) = stream.write(rest) {
+        rest = &rest[count..];
+    }
+    cluster.server(0).resume();
+    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(rest).unwrap();
+    expect(&stream, b":0\r\n", 120);
     assert_small(&gateway);
 }
 
