@@ -23,46 +23,26 @@ pub use redisraft_storage::{log, snapshot};
 pub mod recover;
 
 #[doc(hidden)]
-pub use {redisraft_consensus::random, redisraft_storage::halt};
+pub use {
+    redisraft_commands::{config, keyspace, replay, server},
+    redisraft_common::{halt, limits, link, model, random, slices, text, threads},
+    redisraft_driver::{gateway, node},
+};
 
 #[doc(hidden)]
 pub mod admin;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
-pub mod config;
-#[doc(hidden)]
 pub mod forming;
-#[doc(hidden)]
-pub mod gateway;
 #[doc(hidden)]
 pub mod groups;
 #[doc(hidden)]
-pub mod keyspace;
-#[doc(hidden)]
-pub mod limits;
-#[doc(hidden)]
-pub mod link;
-#[doc(hidden)]
 pub mod machine;
-#[doc(hidden)]
-pub mod model;
-#[doc(hidden)]
-pub mod node;
-#[doc(hidden)]
-pub mod replay;
 #[doc(hidden)]
 pub mod replicas;
 #[doc(hidden)]
 pub mod restore;
-#[doc(hidden)]
-pub mod server;
-#[doc(hidden)]
-pub mod slices;
-#[doc(hidden)]
-pub mod text;
-#[doc(hidden)]
-pub mod threads;
 #[doc(hidden)]
 pub mod views;
 

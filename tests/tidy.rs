@@ -13,7 +13,9 @@ const MAX_LINES: usize = 900;
 /// Where the prose of the docs wraps.
 const MAX_COLUMNS: usize = 120;
 
-/// The folders of `src/`, from the bottom up. Each may name the other crates, `limits`, itself, and those that it lists.
+/// The sources of the module and of its internal crates.
+const FLOORS: [&str; 4] = ["crates/common/src/", "crates/driver/src/", "crates/commands/src/", "src/"];
+/// Their folders, from the bottom up. Each may name the public crates, `limits`, itself, and those that it lists.
 const ARROWS: &[(&str, &[&str])] = &[
     ("text", &[]),
     ("link", &["text"]),
@@ -156,18 +158,20 @@ fn no_source_file_is_too_long() {
 
 #[test]
 fn the_way_of_a_command_has_few_loose_files() {
-    let loose: Vec<_> = paths("src/server").into_iter().filter(|path| path.split('/').count() == 3).collect();
+    let loose: Vec<_> =
+        paths("crates/commands/src/server").into_iter().filter(|path| path.split('/').count() == 5).collect();
     assert!(loose.len() <= 20, "give a subject of these a folder, or move it out: {loose:?}");
 }
 
 #[test]
 fn no_further_file_extends_the_node() {
     let extends = |text: &str| text.lines().any(|line| line == "impl Node {");
-    let found: Vec<_> = files("src/node", &[".rs"]).into_iter().filter(|(_, text)| extends(text)).collect();
+    let found: Vec<_> =
+        files("crates/driver/src/node", &[".rs"]).into_iter().filter(|(_, text)| extends(text)).collect();
     let paths: Vec<_> = found.iter().map(|(path, _)| path).collect();
     assert!(
         (1..=24).contains(&paths.len()),
-        "write a component, as src/node/rotation/machine.rs is: {paths:?}"
+        "write a component, as crates/driver/src/node/rotation/machine.rs is: {paths:?}"
     );
 }
 
@@ -204,14 +208,14 @@ fn the_module_frees_no_memory_of_the_c_library() {
 #[test]
 fn imports_point_one_way() {
     for (path, text) in sources() {
-        let room =
-            path.strip_prefix("src/").and_then(|path| path.split_once('/')).map_or("", |(room, _)| room);
+        let Some(inner) = FLOORS.iter().find_map(|floor| path.strip_prefix(floor)) else { continue };
+        let room = inner.split_once('/').map_or("", |(room, _)| room);
         if ["", "redis"].contains(&room) {
             continue;
         }
         let arrows = ARROWS.iter().find(|(name, _)| *name == room);
-        let (_, allowed) = arrows.unwrap_or_else(|| panic!("add src/{room}/ to ARROWS"));
-        for module in named_modules(&path, &text) {
+        let (_, allowed) = arrows.unwrap_or_else(|| panic!("add {room} to ARROWS"));
+        for module in named_modules(&format!("src/{inner}"), &text) {
             let fine =
                 module == room || COMMON.contains(&module.as_str()) || allowed.contains(&module.as_str());
             assert!(fine, "{path}: {room} may not name {module}");
@@ -248,7 +252,7 @@ fn imports_inside_the_storage_point_one_way() {
 
 #[test]
 fn the_frames_lie_below_the_node() {
-    check_layers("src/node", &NODE_LAYERS, &[]);
+    check_layers("crates/driver/src/node", &NODE_LAYERS, &[]);
 }
 
 #[test]
@@ -620,7 +624,8 @@ fn every_info_field_is_in_the_reference() {
     assert!(fields.len() > 50, "only {fields:?} were found");
     let reference = reference();
     let rows = rows(&reference);
-    let source = fs::read_to_string(root().join("src/node/report.rs")).expect("what the driver counts");
+    let source =
+        fs::read_to_string(root().join("crates/driver/src/node/report.rs")).expect("what the driver counts");
     let of_the_links = Rejections::default().iter().map(|(reason, _)| reason.to_owned()).collect::<Vec<_>>();
     for reason in of_the_links.into_iter().chain(literals(&source, "rejected.push((")) {
         assert!(rows.iter().any(|row| row[0] == format!("`{reason}`")), "docs/reference.md has no {reason}");
@@ -690,11 +695,17 @@ fn the_help_lists_the_commands_of_the_reference() {
 #[test]
 fn the_checks_see_what_they_look_for() {
     let named = |path: &str, text: &str| named_modules(path, text);
-    assert_eq!(named("src/link/peer.rs", "use crate::log::Store;"), ["log"]);
-    assert_eq!(named("src/link/peer.rs", "use super::super::log;"), ["log"]);
-    assert_eq!(named("src/link/mod.rs", "use super::{log::{Store, Sync}, limits};"), ["log", "limits"]);
-    assert_eq!(named("src/link/peer.rs", "use super::message; // crate::log"), Vec::<String>::new());
-    assert_eq!(named("src/link/mod.rs", "let x = crate::node::start();"), ["node"]);
+    assert_eq!(named("crates/common/src/link/peer.rs", "use crate::log::Store;"), ["log"]);
+    assert_eq!(named("crates/common/src/link/peer.rs", "use super::super::log;"), ["log"]);
+    assert_eq!(
+        named("crates/common/src/link/mod.rs", "use super::{log::{Store, Sync}, limits};"),
+        ["log", "limits"]
+    );
+    assert_eq!(
+        named("crates/common/src/link/peer.rs", "use super::message; // crate::log"),
+        Vec::<String>::new()
+    );
+    assert_eq!(named("crates/common/src/link/mod.rs", "let x = crate::node::start();"), ["node"]);
     assert!(words(code("    let x = unsafe { y };")).any(|word| word == "unsafe"));
     assert!(!words(code("#![deny(unsafe_code)] // unsafe")).any(|word| word == "unsafe"));
     assert_eq!(links("see [a](docs/a.md#b) and [c](d.md)\n```\n[x](y)\n```"), ["docs/a.md#b", "d.md"]);

@@ -20,7 +20,15 @@ use std::process::{Command, Stdio};
 use std::{fs, io};
 
 /// The crates that get a [`SWITCH`]. The others use that of the first.
-const ROOTS: [&str; 4] = [".", "crates/consensus", "crates/resp", "crates/storage"];
+const ROOTS: [&str; 7] = [
+    ".",
+    "crates/commands",
+    "crates/common",
+    "crates/consensus",
+    "crates/driver",
+    "crates/resp",
+    "crates/storage",
+];
 const SWITCH: &str = r#"
 extern crate std;
 extern crate self as redisraft;

@@ -1,4 +1,4 @@
-//! Models `src/link/forwarding/`: the connections on which a node sends its clients' commands to the leader's server.
+//! Models `crates/common/src/link/forwarding/`: the connections on which a node sends its clients' commands to the leader's server.
 //!
 //! The outcomes are as true as the real ones, and no more: a batch that has left is in doubt when its connection breaks,
 //! whether or not it has arrived.

@@ -42,9 +42,9 @@
 //!
 //! * The server itself and the FFI (`tests/server/`), and so the import and the takeover of a live server.
 //! * Sockets and handshakes (`tests/link/`, and the fuzz target `handshake`).
-//! * A rotation of the secret. `src/node/rotation/tests.rs` draws its frames, crashes and leaders.
+//! * A rotation of the secret. `crates/driver/src/node/rotation/tests.rs` draws its frames, crashes and leaders.
 //! * External replicas (`src/replicas/`), Sentinel, and the views such as `INFO` and `CLUSTER`.
-//! * The connections of `src/link/forwarding/` and `src/link/client/`, of which there are only models.
+//! * The connections of `crates/common/src/link/forwarding/` and `crates/common/src/link/client/`, of which there are only models.
 //! * Long pipelines and replies, and so the flow control of forwarding. The cache of scripts, and `RAFT.ONCE`.
 //! * Blocking commands other than `BLPOP`, those that the server blocks itself, and the wind-down of workers at a hand-over.
 //! * Messages at a follower or between groups, tracking, and a transaction that a follower aborts.

@@ -1,7 +1,7 @@
 //! The feature `gateways`: servers without a log, which forward their clients' commands and tap the log of a member.
 //!
 //! A gateway runs the real `gateway::Machine` and the real forwarding, and the members answer with their real taps. This
-//! file replaces `src/gateway/runtime.rs`. The clients of a gateway are those of the cluster, so all their judges apply.
+//! file replaces `crates/driver/src/gateway/runtime.rs`. The clients of a gateway are those of the cluster, so all their judges apply.
 //!
 //! After the faults each gateway must say `ready`, confirm its logins and serve a command, unless no member can be tapped.
 //!

@@ -1,4 +1,4 @@
-//! Models `src/link/client/` for a gateway: the connections on which it sends `RAFT.TAP` to the server of a member.
+//! Models `crates/common/src/link/client/` for a gateway: the connections on which it sends `RAFT.TAP` to the server of a member.
 
 use super::{Event, Gateways};
 use crate::coverage;

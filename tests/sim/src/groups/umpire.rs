@@ -1,4 +1,4 @@
-//! Checks the promises of `src/server/slots/` on each effect that any group commits, in the order of the commits.
+//! Checks the promises of `crates/commands/src/server/slots/` on each effect that any group commits, in the order of the commits.
 //!
 //! No two groups serve a slot, clients write only to served slots, a target owns exactly the keys that were behind the
 //! fence, and no fence is lifted while its attempt is open.

@@ -1,4 +1,4 @@
-//! Carries out on the simulated server what the real `src/server/forwarding/` decides.
+//! Carries out on the simulated server what the real `crates/commands/src/server/forwarding/` decides.
 
 use super::commands::{Reply, Request, Step};
 use super::output::client;

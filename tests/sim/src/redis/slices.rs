@@ -1,4 +1,4 @@
-//! Models `src/redis/dataset/slices.rs`: the real code of `src/slices/` reads the model's dataset.
+//! Models `src/redis/dataset/slices.rs`: the real code of `crates/common/src/slices/` reads the model's dataset.
 
 use super::dataset::{fnv, Dataset, Item, Value as Content, MAP_DB};
 use redisraft::model::bridge::{Bridge, Epoch, ToNode};

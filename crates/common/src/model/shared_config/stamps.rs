@@ -1,0 +1,222 @@
+//! The users of several groups. Each group changes them in its own log, and the groups merge each other's *copies*.
+//!
+//! Of two records of a user the one with the later life counts, then the one with more revisions, then the one whose rules
+//! sort last. That order is total, so groups agree whichever copies they merge in whichever order, and no group is needed
+//! by the others.
+//!
+//! * N15 A deletion outranks every change of the user that it deletes, and its stamp stays. So no copy brings that user
+//!   back: not one of a group that was down, of a backup, or of a group that has changed it meanwhile.
+
+use super::{rules, Edit, Items, Scope, State, User, Word, SWITCH};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// Far above any real counter, and far from an overflow.
+const MAX_COUNTER: u64 = 1 << 48;
+const DEFAULT: &[u8] = b"default";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp {
+    /// Counts the creations and deletions of this name, so it is odd while the user exists.
+    pub life: u64,
+    /// Counts the changes in this life.
+    pub revision: u64,
+    /// The last version in which this group took the record from a copy. It means nothing to other groups.
+    pub copied: u64,
+}
+
+type Rank<'r> = (u64, u64, Option<&'r Vec<Word>>);
+
+fn rank<'r>(stamp: Option<&Stamp>, user: Option<&'r User>) -> Rank<'r> {
+    stamp.map_or((0, 0, None), |stamp| (stamp.life, stamp.revision, user.map(|user| &user.rules)))
+}
+
+impl Items {
+    fn rank(&self, name: &[u8]) -> Rank<'_> {
+        rank(self.stamps.get(name), self.users.get(name).and_then(Option::as_ref))
+    }
+}
+
+impl Edit {
+    /// Merges a copy. If it has [`Scope::AllUsers`], a group that lacks the deployment's users takes them for its own.
+    pub fn of_copy(scope: Scope, deployment: &str, copy: Items) -> Edit {
+        Edit { scope, items: Items { deployment: Some(deployment.into()), ..copy }, checked_rights: None }
+    }
+
+    /// Makes this group's users those of the deployment.
+    pub fn founding(deployment: &str) -> Edit {
+        Edit::of_copy(Scope::Begin { after: 0 }, deployment, Items::default())
+    }
+}
+
+impl State {
+    pub fn has_users_of(&self, deployment: &str) -> bool {
+        self.deployment.as_deref() == Some(deployment)
+    }
+
+    /// Whether this group has taken the deployment's users, or a change of `default`, from a copy.
+    pub fn has_users_of_another_group(&self) -> bool {
+        self.stamps.get(DEFAULT).is_some_and(|stamp| stamp.copied > 0)
+    }
+
+    fn rank(&self, name: &[u8]) -> Rank<'_> {
+        rank(self.stamps.get(name), self.users.get(name))
+    }
+
+    /// The names with a stamp that sort after `name`. None is empty.
+    pub fn names_after<'s>(&'s self, name: &[u8]) -> impl Iterator<Item = &'s Word> {
+        self.stamps.range::<[u8], _>((Excluded(name), Unbounded)).map(|(name, _)| name)
+    }
+
+    /// The records of these names, be they unknown.
+    pub fn copy<'n>(&self, names: impl IntoIterator<Item = &'n Word>) -> Items {
+        let mut copy = Items::default();
+        for name in names {
+            copy.stamps.insert(name.clone(), self.stamps.get(name).copied().unwrap_or_default());
+            copy.users.extend(self.users.get(name).map(|user| (name.clone(), Some(user.clone()))));
+        }
+        copy
+    }
+
+    pub fn is_ahead_of(&self, copy: &Items, name: &[u8]) -> bool {
+        self.rank(name) > copy.rank(name)
+    }
+
+    pub fn is_behind(&self, copy: &Items, name: &[u8]) -> bool {
+        self.rank(name) < copy.rank(name)
+    }
+
+    pub(super) fn digest_of(&self, names: &BTreeSet<&Word>) -> u64 {
+        names.iter().filter(|name| self.stamps.contains_key(**name)).fold(0, |sum, name| {
+            let (life, revision, rules) = self.rank(name);
+            let mut hash =
+                Sha256::new().chain_update(life.to_le_bytes()).chain_update(revision.to_le_bytes());
+            for word in rules.into_iter().flatten().chain([*name]) {
+                hash = hash.chain_update((word.len() as u64).to_le_bytes()).chain_update(word);
+            }
+            sum ^ u64::from_le_bytes(hash.finalize()[..8].try_into().expect("eight bytes"))
+        })
+    }
+
+    /// Stamps the users that an administrator changes in this group.
+    pub(super) fn stamp(&self, items: &mut Items) {
+        for (name, user) in items.users.iter().filter(|_| self.deployment.is_some()) {
+            let before = self.stamps.get(name).copied().unwrap_or_default();
+            let stamp = match user.is_some() == self.users.contains_key(name) {
+                true => Stamp { revision: before.revision + 1, ..before },
+                false => Stamp { life: before.life + 1, revision: 0, ..before },
+            };
+            items.stamps.insert(name.clone(), stamp);
+        }
+    }
+
+    /// The items of the change that merges `copy`, and whether they are the whole state.
+    pub(super) fn merge(&self, scope: Scope, copy: &Items) -> Result<(bool, Items), String> {
+        let (is_first, version) = (self.deployment != copy.deployment, self.version + 1);
+        let first = || Items {
+            deployment: copy.deployment.clone(),
+            settings: self.settings.clone(),
+            ..Items::default()
+        };
+        let mut items = match scope {
+            _ if !self.is_on() => return Err(format!("{SWITCH} was turned off meanwhile")),
+            _ if !is_first => Items::default(),
+            Scope::Begin { .. } => {
+                let stamps =
+                    self.users.keys().map(|name| (name.clone(), Stamp { life: 1, ..Stamp::default() }));
+                return Ok((
+                    true,
+                    Items { users: self.whole().items.users, stamps: stamps.collect(), ..first() },
+                ));
+            }
+            Scope::AllUsers if copy.stamps.contains_key(DEFAULT) => first(),
+            _ => return Err("this group needs all users of the deployment first".into()),
+        };
+        for name in copy.stamps.keys().filter(|name| is_first || self.is_behind(copy, name)) {
+            let (life, revision, rules) = copy.rank(name);
+            rules::check(name, rules.map_or(&[], Vec::as_slice))?;
+            if (life % 2 == 1) != rules.is_some()
+                || life.max(revision) > MAX_COUNTER
+                || name == DEFAULT && life != 1
+            {
+                return Err(format!(
+                    "the copy of the user '{}' is malformed",
+                    name[..name.len().min(64)].escape_ascii()
+                ));
+            }
+            let same = self.users.get(name).filter(|_| is_first || self.rank(name).0 == life);
+            let user =
+                rules.map(|rules| User { born: same.map_or(version, |it| it.born), rules: rules.clone() });
+            items.users.insert(name.clone(), user);
+            items.stamps.insert(name.clone(), Stamp { life, revision, copied: version });
+        }
+        Ok((is_first, items))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn all_of(state: &State) -> Edit {
+        Edit::of_copy(Scope::AllUsers, "d", state.copy(state.names_after(b"")))
+    }
+
+    fn groups() -> [State; 3] {
+        let mut groups = ["a", "b", "c"].map(State::sample);
+        groups[0].make(Edit::founding("d")).unwrap();
+        let copy = all_of(&groups[0]);
+        groups.iter_mut().for_each(|group| group.make(copy.clone()).unwrap());
+        groups
+    }
+
+    #[test]
+    fn a_joiner_drops_its_own_users_and_a_user_that_is_made_again_is_another() {
+        let [mut first, mut second, _] = groups();
+        assert_eq!(Vec::from_iter(second.users.keys()), [&b"a"[..], DEFAULT]);
+        let checked_rights = second.checked_rights(b"a").unwrap();
+        for (rules, holds) in [(&[Some("on")][..], true), (&[None, Some("on")], false)] {
+            rules.iter().for_each(|rule| first.set("a", *rule));
+            second.make(all_of(&first)).unwrap();
+            assert_eq!((second.honours(&checked_rights), second.digest), (holds, first.digest));
+        }
+    }
+
+    #[test]
+    fn a_malformed_or_partial_copy_is_refused() {
+        let [mut first, ..] = groups();
+        for (name, life) in [("default", 2), ("a", 3), ("a", u64::MAX - 1), ("", 2)] {
+            let stamps = [(name.into(), Stamp { life, ..Stamp::default() })].into();
+            assert!(first
+                .make(Edit::of_copy(Scope::Amend, "d", Items { stamps, ..Items::default() }))
+                .is_err());
+        }
+        assert!(State::sample("b").make(Edit { scope: Scope::Amend, ..all_of(&first) }).is_err());
+    }
+
+    proptest! {
+        /// Each change adds a password of its own, and a copy may be of any age.
+        #[test]
+        fn groups_agree_and_no_deleted_password_returns(steps in proptest::collection::vec((0..3usize, 0..4, any::<usize>()), 0..24)) {
+            let (mut groups, mut copies, mut deleted) = (groups(), Vec::new(), Vec::new());
+            for (number, (at, kind, pick)) in steps.into_iter().enumerate() {
+                copies.push(all_of(&groups[at]));
+                match kind {
+                    0 => {
+                        deleted.extend(groups[at].rank(b"a").2.cloned().unwrap_or_default());
+                        groups[at].set("a", None);
+                    }
+                    1 => groups[at].make(copies[pick % copies.len()].clone()).unwrap(),
+                    _ => groups[at].set("a", Some(&format!("#{number}"))),
+                }
+            }
+            for copy in groups.each_ref().map(all_of) {
+                groups.iter_mut().for_each(|group| group.make(copy.clone()).unwrap());
+            }
+            prop_assert!(groups.iter().all(|it| (it.rank(b"a"), it.digest) == (groups[0].rank(b"a"), groups[0].digest)));
+            prop_assert!(groups[0].rank(b"a").2.into_iter().flatten().all(|rule| !deleted.contains(rule)), "N15");
+        }
+    }
+}
