@@ -86,7 +86,7 @@ run_step() {
         ;;
     properties)
         echo "PROPTEST_RNG_SEED=$first"
-        PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test groups
+        PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test stored --test groups
         ;;
     chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --keep-going --first "$first" ;;
     fuzz) scripts/fuzz.sh --seconds 300 ;;

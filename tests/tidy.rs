@@ -86,9 +86,18 @@ fn files(directory: &str, ends: &[&str]) -> Vec<(String, String)> {
 }
 
 fn sources() -> Vec<(String, String)> {
-    let found = [files("src", &[".rs"]), files("crates", &[".rs"])].concat();
+    let mut found = [files("src", &[".rs"]), files("crates", &[".rs"])].concat();
+    found.retain(|(path, _)| !is_test_program(path));
     assert!(found.len() > 5, "the sources were not found below {}", root().display());
     found
+}
+
+fn is_test_program(path: &str) -> bool {
+    path.starts_with("tests/") || path.starts_with("crates/") && path.split('/').nth(2) == Some("tests")
+}
+
+fn test_programs() -> Vec<(String, String)> {
+    files("", &[".rs"]).into_iter().filter(|(path, _)| is_test_program(path)).collect()
 }
 
 fn programs() -> Vec<(String, String)> {
@@ -150,7 +159,7 @@ fn first_names(path: &str) -> Vec<String> {
 
 #[test]
 fn no_source_file_is_too_long() {
-    for (path, text) in [sources(), files("tests", &[".rs"]), programs()].concat() {
+    for (path, text) in [sources(), test_programs(), programs()].concat() {
         let lines = text.lines().count();
         assert!(lines <= MAX_LINES, "{path} has {lines} lines, more than {MAX_LINES}");
     }
@@ -343,7 +352,7 @@ fn no_test_passes_without_having_run() {
 #[test]
 fn every_excused_test_exists() {
     let list = files("tests/excused.txt", &[""]).remove(0).1;
-    let tests = [sources(), files("tests", &[".rs"])].concat();
+    let tests = [sources(), test_programs()].concat();
     for test in list.lines().filter(|line| !line.is_empty() && !line.starts_with(['#', '['])) {
         let (module, name) = test.rsplit_once("::").expect("a module and a test");
         let (module, name) =

@@ -49,7 +49,7 @@ names_a_test() {
     test="$(header "$1" Test)"
     [[ "$test" =~ --(lib|test\ [^ ]+)\ ([^ ]+)$ ]] || return 0
     filter="${BASH_REMATCH[2]%::}"
-    [[ "$test" == *--lib* ]] || places=("$root/tests" "$root/raftlog-tool/tests")
+    [[ "$test" == *--lib* ]] || places=("$root"/{.,crates/*,raftlog-tool}/tests)
     [[ "$filter" == *::* ]] || start='\w*'
     read -ra path <<<"${filter//::/ }"
     for module in "${path[@]::${#path[@]}-1}"; do

@@ -1,5 +1,5 @@
 //! `recover`: what it says, what it makes, and what it refuses. That no crash and no failing disk leaves anything between
-//! the old log and the new one is tested in the library's `tests/log/recover.rs`.
+//! the old log and the new one is tested in the library's `tests/stored/recover.rs`.
 
 use std::path::{Path, PathBuf};
 

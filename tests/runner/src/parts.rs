@@ -83,7 +83,8 @@ const ON_VALKEY: &str =
 const REDIS_SUITE: &str = "QUICK=1 NODES=3 scripts/redis-suite.sh \
     unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr} \
     && QUICK=1 NODES=gateway scripts/redis-suite.sh unit/{multi,type/incr}";
-const UNIT_TESTS: &str = "cargo_test --lib --bins --test groups --test log --test tidy --test transcripts \
+const UNIT_TESTS: &str =
+    "cargo_test --lib --bins --test groups --test log --test stored --test tidy --test transcripts \
     --test usage --example consensus --example corpus --example counter";
 
 /// In the order in which they start. Long jobs come first, so that the run ends with short ones on all cores.

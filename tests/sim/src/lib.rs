@@ -41,7 +41,7 @@
 //! # Not simulated
 //!
 //! * The server itself and the FFI (`tests/server/`), and so the import and the takeover of a live server.
-//! * Sockets and handshakes (`tests/link/`, and the fuzz target `handshake`).
+//! * Sockets and handshakes (`crates/common/tests/link/`, and the fuzz target `handshake`).
 //! * A rotation of the secret. `crates/driver/src/node/rotation/tests.rs` draws its frames, crashes and leaders.
 //! * External replicas (`src/replicas/`), Sentinel, and the views such as `INFO` and `CLUSTER`.
 //! * The connections of `crates/common/src/link/forwarding/` and `crates/common/src/link/client/`, of which there are only models.

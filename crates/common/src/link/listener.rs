@@ -19,7 +19,7 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(listener.into())
 }
 
-/// The socket of [`listen`] before it listens. It is public for `tests/link/`.
+/// The socket of [`listen`] before it listens. It is public for `crates/common/tests/link/`.
 #[doc(hidden)]
 pub fn bound(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };

@@ -1,0 +1,23 @@
+//! What is on disk: the log and the snapshots.
+
+#[path = "../../../../tests/alone/mod.rs"]
+mod alone;
+mod support;
+
+mod damage;
+mod direct;
+mod directory;
+mod faults;
+mod format;
+mod full_disk;
+mod holes;
+mod inline;
+mod large;
+mod memory;
+mod purge;
+mod replace;
+mod rotation;
+mod slow_reads;
+mod snapshot_store;
+mod sparse;
+mod store;

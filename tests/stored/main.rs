@@ -1,0 +1,10 @@
+//! What a node makes of its files: its start, `recover`, and the files and interfaces of released versions.
+
+#[allow(dead_code, reason = "the tests of the log use the rest")]
+#[path = "../../crates/storage/tests/log/support/mod.rs"]
+mod support;
+
+mod recover;
+mod released;
+mod released_api;
+mod start;
