@@ -3,7 +3,7 @@
 use crate::gateway::{forwarding, ready, setup};
 use cluster::{encode, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 const MB: usize = 1_000_000;
 
@@ -14,10 +14,9 @@ fn start(change: impl FnOnce(Setup) -> Setup) -> (Cluster, Server) {
 }
 
 fn assert_small(gateway: &Server) {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.pid().unwrap())).unwrap();
-    let peak_kb = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap();
-    println!("the gateway's peak: {peak_kb} KiB");
-    assert!(peak_kb.parse::<usize>().unwrap() << 10 < 100 * MB);
+    let peak = gateway.peak_resident_bytes() as usize;
+    println!("the gateway's peak: {} MB", peak / MB);
+    assert!((1..100 * MB).contains(&peak));
 }
 
 /// Stores a value of this length, and returns a `GET` of it with its reply.
@@ -150,4 +149,27 @@ fn a_write_behind_long_replies_survives_a_closed_connection() {
         &[[get, transaction].concat(), [&reply[..], b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n"].concat()],
         6,
     );
+}
+
+#[test]
+fn a_gateway_stays_small_while_many_clients_write_behind_long_replies() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(|setup| setup);
+    let [get, reply] = stored(&cluster, 19 * MB / 10);
+    let pair = [[get, encode(&["SET", "k", "v"])].concat(), [&reply[..], b"+OK\r\n"].concat()];
+    pipeline(&gateway, 60, &pair, 1);
+    assert_small(&gateway);
+}
+
+#[test]
+fn a_client_that_closes_its_sending_side_keeps_a_write_behind_long_replies() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(|setup| setup);
+    let ([get, reply], mut stream) = (stored(&cluster, MB), connect(&gateway));
+    stream.write_all(&[get.repeat(3), encode(&["INCR", "n"])].concat()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    expect(&stream, &reply, 1);
+    // Like a plain server, the gateway may drop the last replies when it reads the end of the input.
+    stream.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!(gateway.connect().run("GET n").text(), "1");
 }

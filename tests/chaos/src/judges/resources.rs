@@ -3,14 +3,13 @@
 //! A run ends with a burst at the gateway, so that a missing bound shows: many clients at once, and one pipeline whose
 //! replies exceed the limit.
 
-use std::fs;
 use std::time::Duration;
 
 use crate::effects::{BURSTS, IDLE_CLUSTERS};
 use crate::fleet::{Fleet, INFO_PATIENCE};
 use crate::roster::Roster;
 use crate::threads::within;
-use crate::violation::{setup_failed, Result, Violation};
+use crate::violation::{Result, Violation};
 use cluster::{encode, Connection, Server, Value};
 
 /// The promise for a gateway whose clients read their replies as they come.
@@ -55,13 +54,10 @@ fn burst(roster: &Roster, port: u16, patience: Duration) -> Option<()> {
 /// # Errors
 /// When the resident memory of the gateway has exceeded the limit at any time.
 pub fn judge_memory(gateway: &Server) -> Result<()> {
-    let status = fs::read_to_string(format!("/proc/{}/status", gateway.pid().unwrap_or_default()));
-    let status = status.map_err(setup_failed("the status of the gateway's process"))?;
-    let peak = |line: &str| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok();
-    match status.lines().find_map(peak).map(|kibibytes| kibibytes << 10) {
-        Some(bytes) if bytes < MAX_GATEWAY_BYTES => Ok(()),
-        Some(bytes) => Err(Violation::GatewayMemory { bytes, limit: MAX_GATEWAY_BYTES }),
-        None => Err(Violation::Setup("the gateway has ended".to_owned())),
+    match gateway.peak_resident_bytes() {
+        0 => Err(Violation::Setup("the gateway has ended".to_owned())),
+        1..MAX_GATEWAY_BYTES => Ok(()),
+        bytes => Err(Violation::GatewayMemory { bytes, limit: MAX_GATEWAY_BYTES }),
     }
 }
 

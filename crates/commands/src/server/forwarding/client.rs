@@ -1,7 +1,6 @@
 //! One client with forwarded commands: takes its commands, and gives it their replies.
 
 use super::attempts::{Attempts, MIN_PAUSE};
-use super::copies::LONG_BATCH_BYTES;
 use super::flight::Flight;
 use super::host::{Call, Effect, Fact, Handles, Host};
 use super::library::{Library, Script};
@@ -154,8 +153,7 @@ impl<H: Handles> Client<H> {
     pub fn retry(&mut self, library: &RefCell<Library>, now: Duration) -> Result<(), Disconnect> {
         self.pipeline.take_back();
         self.attempts.pause(now);
-        // The leader has ended a long batch, and takes the rest at once. It counts the memory of replies, not their length.
-        if self.flight.answered_bytes >= LONG_BATCH_BYTES / 2 {
+        if self.flight.is_long() {
             self.attempts.end_pause(now);
         }
         self.rewind(library)

@@ -11,6 +11,11 @@ const MAX_BYTES: usize = 4 << 20;
 /// After so many bytes of replies, the next write of a batch is sent back and begins a new batch. So its reply fits.
 pub(super) const LONG_BATCH_BYTES: usize = MAX_BYTES / 2;
 
+/// A forwarding node keeps the logged replies of each batch until that batch is answered. When all batches together have
+/// logged so many bytes, a write is sent back after [`SHORT_BATCH_BYTES`] already.
+pub(super) const ALL_BATCHES_BYTES: usize = 8 << 20;
+pub(super) const SHORT_BATCH_BYTES: usize = 32 << 10;
+
 struct Copy {
     number: u64,
     bytes: Vec<u8>,

@@ -1,5 +1,6 @@
 //! The node that forwards: what the log says of a client's batch, and what follows from that if its connection is lost.
 
+use super::copies::SHORT_BATCH_BYTES;
 use super::pipeline::Disconnect;
 use crate::link::{Aside, BatchOutcome};
 use crate::model::receipts::{BatchName, Receipt};
@@ -67,6 +68,13 @@ pub struct Flight {
 impl Flight {
     pub fn new(name: Option<BatchName>) -> Flight {
         Flight { name, ..Flight::default() }
+    }
+
+    /// Whether the leader may have sent the rest of the batch back only because of the replies so far. That rest is sent
+    /// again at once. If the leader had another reason, it sends that second batch back without any reply.
+    pub fn is_long(&self) -> bool {
+        // The leader counts the memory of the replies, which is up to a block of 20 KiB more than their length.
+        self.answered_bytes >= SHORT_BATCH_BYTES / 4
     }
 
     /// Takes a receipt for any batch of this client.

@@ -615,7 +615,8 @@ impl<H: Handles> Follower<H> {
             outcome,
             BatchOutcome::Replies(_) | BatchOutcome::Note(_) | BatchOutcome::Paused { .. }
         );
-        client.is_interrupted |= client.is_spent;
+        let is_cut_short = matches!(outcome, BatchOutcome::Elsewhere { .. }) && client.flight.is_long();
+        client.is_interrupted |= client.is_spent && !is_cut_short;
         let can_wait = |client: &Client<H>| {
             let connection = client.connection.expect("it has carried the batch");
             self.pool.borrow_mut().note_full(connection, client.batch.1, host.now())

@@ -13,6 +13,8 @@ use crate::model::receipts::{Tag, Writer};
 use crate::resp::ReplyEnd;
 use crate::server::gate::{Client, Socket};
 
+const WRITES_THAT_READ: [&[u8]; 4] = [b"getex", b"getdel", b"getset", b"exec"];
+
 pub(super) struct Issuer {
     pub tag: Tag,
     client: u64,
@@ -23,6 +25,8 @@ pub(super) struct Issuer {
     begun: usize,
     /// That command waits inside the module, which reports when it runs.
     is_parked: bool,
+    /// The last command may have answered with a stored string.
+    may_have_returned_string: bool,
     /// Present while a command may have effects that no receipt covers: the end of the stream before these.
     active_since: Option<u64>,
     /// The output that is not logged. Its first `whole` bytes are whole answers, which make `replies` replies in all.
@@ -45,6 +49,7 @@ impl Issuer {
             seen: 0,
             begun: 0,
             is_parked: false,
+            may_have_returned_string: false,
             active_since: None,
             output: Vec::new(),
             whole: 0,
@@ -59,7 +64,9 @@ impl Issuer {
     }
 
     /// A command is about to run. `offset` is the end of the stream if it may write.
-    pub fn count(&mut self, offset: Option<u64>) {
+    pub fn count(&mut self, name: &[u8], offset: Option<u64>) {
+        self.may_have_returned_string =
+            offset.is_none() || WRITES_THAT_READ.iter().any(|write| name.eq_ignore_ascii_case(write));
         (self.seen, self.is_parked) = (self.seen + 1, false);
         if let Some(offset) = offset {
             self.begun = self.seen;
@@ -67,18 +74,18 @@ impl Issuer {
         }
     }
 
-    /// Whether the replies so far leave too little room in the receipt for that of another write.
-    pub fn is_long<H: Handles>(&self, host: &mut impl Host<H>) -> bool {
-        let Some(socket) = self.socket.filter(|_| self.seen > 0) else { return false };
+    /// The bytes of the replies so far, which another write would bring into the log. Inexact above `LONG_BATCH_BYTES`.
+    pub fn replied_bytes<H: Handles>(&self, host: &mut impl Host<H>) -> usize {
+        let Some(socket) = self.socket.filter(|_| self.seen > 0) else { return 0 };
         let mut written = host.copies().length(socket);
-        let must_flush = self.seen > self.begun && host.is(Fact::UndercountsBacklog);
+        let must_flush = self.may_have_returned_string && host.is(Fact::UndercountsBacklog);
         while must_flush && written < LONG_BATCH_BYTES && host.is(Fact::HasReplies(self.client)) {
             host.carry_out(Effect::Flush(self.client));
             if std::mem::replace(&mut written, host.copies().length(socket)) == written {
                 break;
             }
         }
-        written + host.backlog(self.client) >= LONG_BATCH_BYTES
+        written + host.backlog(self.client)
     }
 
     pub fn park(&mut self) {

@@ -1,5 +1,6 @@
 //! The node that executes: the connections on which other nodes forward commands to this server.
 
+use super::copies::{ALL_BATCHES_BYTES, LONG_BATCH_BYTES, SHORT_BATCH_BYTES};
 use super::host::{Effect, Fact, Handles, Host};
 use super::issuer::Issuer;
 use super::transaction::may_write;
@@ -11,7 +12,7 @@ use crate::server::commands::Class;
 use crate::server::dispatch::Admits;
 use crate::server::gate::Client;
 use rustc_hash::FxHashMap;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 const HANDSHAKE: [&[u8]; 2] = [b"raft.forward", b"hello"];
 /// The local commands that are forwarded, beside those about scripts.
@@ -32,6 +33,8 @@ struct Connection {
     is_publisher: bool,
     /// The last batch that came with a tag.
     issuer: Option<Issuer>,
+    /// The bytes of the replies before the last write of that batch.
+    logged_bytes: usize,
     /// The connection is among [`Due::active`].
     is_listed: bool,
 }
@@ -56,6 +59,8 @@ pub(super) enum Admission {
 pub struct Nodes {
     connections: RefCell<FxHashMap<u64, Connection>>,
     due: RefCell<Due>,
+    /// The sum over all connections.
+    logged_bytes: Cell<usize>,
 }
 
 impl Nodes {
@@ -103,11 +108,9 @@ impl Nodes {
     }
 
     pub(super) fn forget<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
-        let Some(Connection { issuer: Some(mut issuer), nonce, .. }) =
-            self.connections.borrow_mut().remove(&client)
-        else {
-            return;
-        };
+        let Some(mut connection) = self.connections.borrow_mut().remove(&client) else { return };
+        self.set_logged_bytes(&mut connection, 0);
+        let Connection { issuer: Some(mut issuer), nonce, .. } = connection else { return };
         issuer.end(host, nonce.as_bytes());
         self.due.borrow_mut().ended.extend(Some(issuer).filter(Issuer::is_active));
     }
@@ -118,11 +121,28 @@ impl Nodes {
         let Some((connection, tag)) = connections.get_mut(&client.id).zip(Tag::parse(word)) else {
             return false;
         };
+        self.set_logged_bytes(connection, 0);
         // P10. Without a proof the connection executes nothing either.
         connection.is_fenced |= tag.term != host.receipts().term() || connection.secret.is_none();
         connection.issuer.iter_mut().for_each(|issuer| issuer.end_copy(host.copies()));
         connection.issuer = (!connection.is_fenced).then(|| Issuer::new(tag, client, host.copies()));
         true
+    }
+
+    fn set_logged_bytes(&self, connection: &mut Connection, bytes: usize) {
+        self.logged_bytes.set(self.logged_bytes.get() - connection.logged_bytes + bytes);
+        connection.logged_bytes = bytes;
+    }
+
+    /// A write logs the earlier replies of its batch. Returns whether the receipts have room for them.
+    fn reserve_receipt<H: Handles>(&self, host: &mut impl Host<H>, connection: &mut Connection) -> bool {
+        let bytes = connection.issuer.as_ref().map_or(0, |issuer| issuer.replied_bytes(host));
+        let free = ALL_BATCHES_BYTES.saturating_sub(self.logged_bytes.get() - connection.logged_bytes);
+        let has_room = bytes < free.clamp(SHORT_BATCH_BYTES, LONG_BATCH_BYTES);
+        if has_room {
+            self.set_logged_bytes(connection, bytes);
+        }
+        has_room
     }
 
     /// No batch that was begun in an earlier leadership goes on (P10).
@@ -158,7 +178,7 @@ impl Nodes {
             return;
         };
         let may_write = may_write(name, class);
-        issuer.count(may_write.then(|| host.stream_offset()));
+        issuer.count(name, may_write.then(|| host.stream_offset()));
         if may_write {
             host.receipts().begin_giving();
             self.list(client, connection);
@@ -283,7 +303,7 @@ impl Nodes {
             && !host.is(Fact::IsBusy)
             && !host.is(Fact::IsQueuing(client))
         {
-            connection.is_fenced = connection.issuer.as_ref().is_some_and(|issuer| issuer.is_long(host));
+            connection.is_fenced = !self.reserve_receipt(host, connection);
         }
         self.count(host, client, connection, name, class);
         if !class.is_data()
