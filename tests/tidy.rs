@@ -704,17 +704,11 @@ fn the_help_lists_the_commands_of_the_reference() {
 #[test]
 fn the_checks_see_what_they_look_for() {
     let named = |path: &str, text: &str| named_modules(path, text);
-    assert_eq!(named("crates/common/src/link/peer.rs", "use crate::log::Store;"), ["log"]);
-    assert_eq!(named("crates/common/src/link/peer.rs", "use super::super::log;"), ["log"]);
-    assert_eq!(
-        named("crates/common/src/link/mod.rs", "use super::{log::{Store, Sync}, limits};"),
-        ["log", "limits"]
-    );
-    assert_eq!(
-        named("crates/common/src/link/peer.rs", "use super::message; // crate::log"),
-        Vec::<String>::new()
-    );
-    assert_eq!(named("crates/common/src/link/mod.rs", "let x = crate::node::start();"), ["node"]);
+    assert_eq!(named("src/link/peer.rs", "use crate::log::Store;"), ["log"]);
+    assert_eq!(named("src/link/peer.rs", "use super::super::log;"), ["log"]);
+    assert_eq!(named("src/link/mod.rs", "use super::{log::{Store, Sync}, limits};"), ["log", "limits"]);
+    assert_eq!(named("src/link/peer.rs", "use super::message; // crate::log"), Vec::<String>::new());
+    assert_eq!(named("src/link/mod.rs", "let x = crate::node::start();"), ["node"]);
     assert!(words(code("    let x = unsafe { y };")).any(|word| word == "unsafe"));
     assert!(!words(code("#![deny(unsafe_code)] // unsafe")).any(|word| word == "unsafe"));
     assert_eq!(links("see [a](docs/a.md#b) and [c](d.md)\n```\n[x](y)\n```"), ["docs/a.md#b", "d.md"]);

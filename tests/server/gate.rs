@@ -205,7 +205,7 @@ fn a_client_whose_script_is_slow_is_not_read_meanwhile() {
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
     assert!(connection.run("CONFIG SET busy-reply-threshold 10").is_ok());
-    let script = "local n = 0 for i = 1, 120000000 do n = n + 1 end return 7";
+    let script = &slow_script(millis(400), "return 7");
     for command in [
         vec!["EVAL", script, "0"],
         vec!["EVAL_RO", script, "0"],

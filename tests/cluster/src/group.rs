@@ -459,19 +459,24 @@ impl Cluster {
     /// Whether the leader has committed its whole log, and every running node has applied it, has told the leader that it
     /// is on its disk, and holds the same dataset. Under load this is a matter of luck.
     pub fn has_converged(&mut self) -> bool {
+        self.common_digest().is_some()
+    }
+
+    fn common_digest(&mut self) -> Option<String> {
         // What was written just before may not be reported yet, and not all of it shows in a digest.
         std::thread::sleep(REPORTED);
-        let Some(leader) = self.find_leader() else { return false };
+        let leader = self.find_leader()?;
         let running = self.running();
-        let Ok(mut info) = self.try_info(leader) else { return false };
+        let mut info = self.try_info(leader).ok()?;
         let commit = info.remove("raft_commit_index");
         let applied = |node: usize| self.try_info(node).ok()?.remove("raft_last_applied_index");
         // A leader that has just been elected does not know yet what is committed: its log says what will be.
-        commit.is_some()
+        let is_applied = commit.is_some()
             && commit == info.remove("raft_current_index")
             && running.iter().all(|node| applied(*node) == commit)
-            && running.iter().all(|node| !self.owes_acknowledgement(*node, &info))
-            && running.iter().all(|node| self.digest(*node) == self.digest(leader))
+            && running.iter().all(|node| !self.owes_acknowledgement(*node, &info));
+        let digest = is_applied.then(|| self.digest(leader))?;
+        running.iter().all(|node| *node == leader || self.digest(*node) == digest).then_some(digest)
     }
 
     /// Whether the leader with this `INFO raft` waits for the disk of `node`. A node applies what the others have
@@ -488,12 +493,15 @@ impl Cluster {
     /// # Panics
     /// When that takes too long, with what each node says.
     pub fn wait_converged(&mut self) -> String {
-        if !holds_within(CONVERGENCE, || self.has_converged()) {
+        let mut digest = None;
+        holds_within(CONVERGENCE, || {
+            digest = self.common_digest();
+            digest.is_some()
+        });
+        digest.unwrap_or_else(|| {
             let states: Vec<String> = self.running().into_iter().map(|node| self.describe(node)).collect();
             panic!("the nodes did not converge:\n{}", states.join("\n"));
-        }
-        let leader = self.leader();
-        self.digest(leader)
+        })
     }
 
     fn describe(&self, node: usize) -> String {

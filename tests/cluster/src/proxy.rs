@@ -15,7 +15,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{channel, Receiver, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -47,15 +47,22 @@ pub struct Disturbed {
     pub delayed: u64,
 }
 
-/// How often a stalled or idle connection looks for a change of its fault.
-const LOOK: Duration = Duration::from_millis(5);
-
 /// The first byte of TLS.
 const TLS_HANDSHAKE: u8 = 0x16;
 
+/// The ids of the node that has dialled and of its target.
+type Pair = (u64, u64);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 #[derive(Default)]
 struct Shared {
-    faults: Mutex<HashMap<(u64, u64), Fault>>,
+    faults: Mutex<HashMap<Pair, Fault>>,
+    faults_changed: Condvar,
+    /// The sockets on which threads wait for bytes. A cut wakes those threads by a shutdown.
+    inputs: Mutex<Vec<(Pair, Weak<TcpStream>)>>,
     /// The ports behind the fronts.
     targets: Mutex<Vec<u16>>,
     stopped: AtomicBool,
@@ -70,12 +77,24 @@ struct Shared {
 }
 
 impl Shared {
-    fn fault(&self, pair: (u64, u64)) -> Option<Fault> {
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner).get(&pair).copied()
+    fn fault(&self, pair: Pair) -> Option<Fault> {
+        lock(&self.faults).get(&pair).copied()
+    }
+
+    fn change_faults<T>(&self, change: impl FnOnce(&mut HashMap<Pair, Fault>) -> T) {
+        change(&mut lock(&self.faults));
+        self.faults_changed.notify_all();
+        lock(&self.inputs).retain(|(pair, input)| {
+            let Some(input) = input.upgrade() else { return false };
+            if self.is_stopped() || self.fault(*pair) == Some(Fault::Cut) {
+                let _ = input.shutdown(Shutdown::Read);
+            }
+            true
+        });
     }
 
     /// Whether the pair is cut, which ends a connection.
-    fn ends(&self, pair: (u64, u64)) -> bool {
+    fn ends(&self, pair: Pair) -> bool {
         let is_cut = self.fault(pair) == Some(Fault::Cut);
         self.cut.fetch_add(u64::from(is_cut), Ordering::Relaxed);
         is_cut
@@ -86,7 +105,7 @@ impl Shared {
     }
 
     /// How much of `length` bytes is carried on before the connection ends; `None`: all, and it goes on.
-    fn torn_after(&self, pair: (u64, u64), length: usize) -> Option<usize> {
+    fn torn_after(&self, pair: Pair, length: usize) -> Option<usize> {
         let Some(Fault::Tear { one_of }) = self.fault(pair) else { return None };
         // SplitMix64 (Steele et al. 2014).
         let mut mixed =
@@ -106,6 +125,7 @@ impl Shared {
 #[derive(Default)]
 pub struct Proxy {
     shared: Arc<Shared>,
+    fronts: Mutex<Vec<u16>>,
 }
 
 impl Proxy {
@@ -116,18 +136,13 @@ impl Proxy {
     pub fn front(&self, target: u16) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port for the proxy");
         let port = listener.local_addr().expect("the address of a bound socket").port();
-        listener.set_nonblocking(true).expect("a non-blocking listener");
-        self.shared.targets.lock().unwrap_or_else(PoisonError::into_inner).push(target);
+        lock(&self.fronts).push(port);
+        lock(&self.shared.targets).push(target);
         let shared = Arc::clone(&self.shared);
         thread::spawn(move || {
-            while !shared.is_stopped() {
-                match listener.accept() {
-                    Ok((dialler, _)) => {
-                        let shared = Arc::clone(&shared);
-                        thread::spawn(move || drop(carry(&shared, dialler, target)));
-                    }
-                    Err(_) => thread::sleep(LOOK),
-                }
+            for dialler in listener.incoming().take_while(|_| !shared.is_stopped()).flatten() {
+                let shared = Arc::clone(&shared);
+                thread::spawn(move || drop(carry(&shared, dialler, target)));
             }
         });
         port
@@ -135,15 +150,15 @@ impl Proxy {
 
     /// Applies `fault` to what `from` sends to `to` (ids of nodes).
     pub fn set(&self, from: u64, to: u64, fault: Fault) {
-        self.shared.faults.lock().unwrap_or_else(PoisonError::into_inner).insert((from, to), fault);
+        self.shared.change_faults(|faults| faults.insert((from, to), fault));
     }
 
     pub fn heal(&self, from: u64, to: u64) {
-        self.shared.faults.lock().unwrap_or_else(PoisonError::into_inner).remove(&(from, to));
+        self.shared.change_faults(|faults| faults.remove(&(from, to)));
     }
 
     pub fn heal_all(&self) {
-        self.shared.faults.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.shared.change_faults(|faults| faults.clear());
     }
 
     /// How many connections have introduced themselves so far.
@@ -163,12 +178,14 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::Relaxed);
+        self.heal_all();
+        // A connection wakes the thread that accepts.
+        lock(&self.fronts).iter().for_each(|port| drop(TcpStream::connect(("127.0.0.1", *port))));
     }
 }
 
 /// One connection from hello to end.
 fn carry(shared: &Arc<Shared>, mut dialler: TcpStream, target: u16) -> io::Result<()> {
-    dialler.set_nonblocking(false)?;
     dialler.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut first = [0];
     dialler.peek(&mut first)?;
@@ -181,6 +198,7 @@ fn carry(shared: &Arc<Shared>, mut dialler: TcpStream, target: u16) -> io::Resul
         return Ok(());
     }
     let mut acceptor = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], target)))?;
+    dialler.set_read_timeout(None)?;
     dialler.set_nodelay(true)?;
     acceptor.set_nodelay(true)?;
     let back = (acceptor.try_clone()?, dialler.try_clone()?);
@@ -214,7 +232,7 @@ fn peer_port_of(shared: &Shared, dialler: &TcpStream) -> io::Result<u16> {
         let entries = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         entries.filter_map(|entry| fs::read_link(entry.path()).ok()).collect()
     };
-    let targets = shared.targets.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let targets = lock(&shared.targets).clone();
     let find = || {
         let other_end = other_end?;
         let files = watchdog::children().into_iter().map(files).find(|files| files.contains(&other_end))?;
@@ -224,7 +242,7 @@ fn peer_port_of(shared: &Shared, dialler: &TcpStream) -> io::Result<u16> {
 }
 
 /// Reads up to the hello, which follows the dialler's version: all bytes, and the pair (dialler, target) that the hello names.
-fn read_hello(dialler: &mut TcpStream) -> io::Result<(Vec<u8>, (u64, u64))> {
+fn read_hello(dialler: &mut TcpStream) -> io::Result<(Vec<u8>, Pair)> {
     let (mut bytes, mut read) = (Vec::new(), 0);
     loop {
         while let Some((Value::Array(words), length)) = wire::parse(&bytes[read..])? {
@@ -242,7 +260,7 @@ fn read_hello(dialler: &mut TcpStream) -> io::Result<(Vec<u8>, (u64, u64))> {
     }
 }
 
-fn pair_of(hello: &[Value]) -> io::Result<(u64, u64)> {
+fn pair_of(hello: &[Value]) -> io::Result<Pair> {
     let words: Vec<String> = hello.iter().map(Value::text).collect();
     let id = |word: Option<&String>| word.and_then(|word| word.parse::<u64>().ok());
     match (words.first().map(String::as_str), id(words.get(3)), id(words.get(4))) {
@@ -251,17 +269,21 @@ fn pair_of(hello: &[Value]) -> io::Result<(u64, u64)> {
     }
 }
 
-fn wait_while_stalled(shared: &Shared, pair: (u64, u64)) {
+fn wait_while_stalled(shared: &Shared, pair: Pair) {
     if shared.fault(pair) == Some(Fault::Stall) {
         shared.stalled.fetch_add(1, Ordering::Relaxed);
     }
-    while !shared.is_stopped() && shared.fault(pair) == Some(Fault::Stall) {
-        thread::sleep(LOOK);
-    }
+    drop(
+        shared
+            .faults_changed
+            .wait_while(lock(&shared.faults), |faults| faults.get(&pair) == Some(&Fault::Stall)),
+    );
 }
 
 /// Carries bytes from `input` to `output` until either ends or the pair is cut, then closes both.
-fn pump(shared: &Arc<Shared>, pair: (u64, u64), input: TcpStream, output: TcpStream, first: Vec<u8>) {
+fn pump(shared: &Arc<Shared>, pair: Pair, input: TcpStream, output: TcpStream, first: Vec<u8>) {
+    let input = Arc::new(input);
+    lock(&shared.inputs).push((pair, Arc::downgrade(&input)));
     let (sender, receiver) = channel();
     let closing = output.try_clone();
     let writer = {
@@ -280,7 +302,7 @@ fn pump(shared: &Arc<Shared>, pair: (u64, u64), input: TcpStream, output: TcpStr
 }
 
 /// When bytes that are read now may leave.
-fn due(shared: &Shared, pair: (u64, u64)) -> Instant {
+fn due(shared: &Shared, pair: Pair) -> Instant {
     match shared.fault(pair) {
         Some(Fault::Delay(delay)) => {
             shared.delayed.fetch_add(1, Ordering::Relaxed);
@@ -290,15 +312,7 @@ fn due(shared: &Shared, pair: (u64, u64)) -> Instant {
     }
 }
 
-fn read_until_cut(
-    shared: &Shared,
-    pair: (u64, u64),
-    mut input: &TcpStream,
-    sender: &Sender<(Instant, Vec<u8>)>,
-) {
-    if input.set_read_timeout(Some(LOOK)).is_err() {
-        return;
-    }
+fn read_until_cut(shared: &Shared, pair: Pair, mut input: &TcpStream, sender: &Sender<(Instant, Vec<u8>)>) {
     let mut chunk = vec![0; 1 << 16];
     while !shared.is_stopped() && shared.fault(pair) != Some(Fault::Cut) {
         match input.read(&mut chunk) {
@@ -310,7 +324,7 @@ fn read_until_cut(
                     return;
                 }
             }
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(_) => return,
         }
     }
@@ -318,7 +332,7 @@ fn read_until_cut(
 
 fn write_in_time(
     shared: &Shared,
-    pair: (u64, u64),
+    pair: Pair,
     mut output: TcpStream,
     receiver: &Receiver<(Instant, Vec<u8>)>,
 ) {

@@ -27,8 +27,8 @@ pub fn wait_for(what: &str, timeout: Duration, condition: impl FnMut() -> bool) 
     assert!(holds_within(timeout, condition), "timed out after {timeout:?} waiting for: {what}");
 }
 
-/// Whether `condition` comes to hold within `timeout`. It is checked every 10 ms. If it asks the nodes of a cluster for
-/// `INFO raft`, which is expensive, the pause grows to 50 ms within half a second.
+/// Whether `condition` comes to hold within `timeout`. It is checked every 10 ms at first. The pause grows to 50 ms within
+/// half a second if the condition asks a cluster for `INFO raft`, which is expensive, and within two seconds otherwise.
 pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let is_outermost = KEPT.with_borrow(Option::is_none);
     if is_outermost {
@@ -44,11 +44,7 @@ pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> b
             break false;
         }
         let polls = KEPT.with_borrow(|kept| kept.as_ref().is_some_and(|kept| !kept.is_empty()));
-        std::thread::sleep(if polls {
-            (waited / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
-        } else {
-            SHORTEST_PAUSE
-        });
+        std::thread::sleep((waited / if polls { 10 } else { 40 }).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
     };
     if is_outermost {
         KEPT.set(None);

@@ -245,7 +245,8 @@ impl Connection {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "no reply in time"));
             }
             self.stream.set_read_timeout(Some(remaining))?;
-            let mut chunk = [0; 1 << 16];
+            // A long reply is read in growing pieces, because it is parsed again after each.
+            let mut chunk = vec![0; self.buffer.len().clamp(8 << 10, 256 << 10)];
             match self.top().read(&mut chunk) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(length) => self.buffer.extend_from_slice(&chunk[..length]),

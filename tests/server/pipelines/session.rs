@@ -210,7 +210,8 @@ impl<'a> Session<'a> {
             if self.last_progress.elapsed() > HANG {
                 return Err(format!("hang: {unsent} bytes are not sent, {}", self.describe_due()));
             }
-            sleep(millis(1));
+            // A shared connection goes on sending while replies are due.
+            self.client.wait_ready(limit > 0, if self.style == Style::Shared { 1 } else { 20 });
             return Ok(());
         }
         self.last_progress = Instant::now();

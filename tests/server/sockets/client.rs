@@ -2,18 +2,20 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use cluster::{encode, PATIENCE};
+use nix::poll::{poll, PollFd, PollFlags};
 use rustls::{ClientConfig, ClientConnection};
 
 use crate::certificates::NAME;
 
-/// The pause between two looks at a socket.
-const LOOK: Duration = Duration::from_micros(500);
+/// The longest wait for a socket, after which a client looks at its time limit.
+const LOOK_MS: u8 = 20;
 
 enum Socket {
     Tcp(TcpStream),
@@ -65,6 +67,8 @@ pub struct Client {
     sent: usize,
     /// What has arrived and is not handed out yet.
     received: Vec<u8>,
+    /// The buffer of each read.
+    chunk: Vec<u8>,
     is_closed: bool,
     /// A write has failed.
     is_reset: bool,
@@ -100,6 +104,7 @@ impl Client {
             outgoing: Vec::new(),
             sent: 0,
             received: Vec::new(),
+            chunk: vec![0; 1 << 16],
             is_closed: false,
             is_reset: false,
         }
@@ -129,6 +134,21 @@ impl Client {
         self.outgoing.len() - self.sent + usize::from(result.is_err())
     }
 
+    /// Waits at most `timeout_ms` until the socket takes unsent bytes or, if the client `reads`, has new ones.
+    pub fn wait_ready(&self, reads: bool, timeout_ms: u8) {
+        let (socket, has_records) = match &self.socket {
+            Socket::Tcp(stream) => (stream.as_fd(), false),
+            Socket::Unix(stream) => (stream.as_fd(), false),
+            Socket::Tls(stream, session) => (stream.as_fd(), session.wants_write()),
+        };
+        let mut events = PollFlags::empty();
+        events.set(PollFlags::POLLIN, reads);
+        events.set(PollFlags::POLLOUT, has_records || self.sent < self.outgoing.len());
+        // A socket that has ended is always ready.
+        let open = (!self.is_closed && !self.is_reset).then(|| PollFd::new(socket, events));
+        let _ = poll(&mut Vec::from_iter(open), timeout_ms);
+    }
+
     fn write_all(&mut self) -> io::Result<()> {
         while self.sent < self.outgoing.len() {
             self.sent += self.socket.write(&self.outgoing[self.sent..])?;
@@ -145,7 +165,7 @@ impl Client {
                 "{}: the server does not read the last {left} bytes",
                 self.name
             );
-            std::thread::sleep(LOOK);
+            self.wait_ready(false, LOOK_MS);
             if std::mem::replace(&mut left, self.push()) != left {
                 since = Instant::now();
             }
@@ -189,7 +209,7 @@ impl Client {
     }
 
     fn read_until(&mut self, limit: usize) {
-        let mut chunk = [0; 1 << 16];
+        let chunk = &mut self.chunk;
         while !self.is_closed && self.received.len() < limit {
             let room = chunk.len().min(limit - self.received.len());
             match self.socket.read(&mut chunk[..room]) {
@@ -214,7 +234,7 @@ impl Client {
                 continue;
             }
             assert!(Instant::now() < deadline, "{}: nothing follows {}", self.name, shown(&self.received));
-            std::thread::sleep(LOOK);
+            self.wait_ready(true, LOOK_MS);
         }
     }
 
