@@ -16,7 +16,7 @@ namespace eval gateway {
 proc gateway::recipient {name first} {
     switch -glob -- [string tolower "$name $first"] {
         "debug log" - "debug protocol" - "debug replybuffer" { return gateway }
-        "debug *" - "info *" - "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
+        "debug *" - "info *" - "latency *" - "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
         "config set" - "config resetstat" - "acl setuser" - "acl deluser" - "ping " { return both }
         default { return gateway }
     }
