@@ -17,6 +17,12 @@ cargo_test() {
     cargo test --profile "$TEST_PROFILE" --workspace --no-fail-fast "$@"
 }
 
+# Huge pages save the compiler a quarter of its time in a virtual machine. The variable must not reach a server, whose
+# allocator may read it too.
+cargo_build_tests() {
+    MALLOC_CONF=thp:always,metadata_thp:always cargo_test --no-run "$@"
+}
+
 # Checks run side by side, and apt-get fails if another one is running.
 apt_get() {
     mkdir -p target
@@ -97,7 +103,7 @@ server_of() {
 
 # Prepares this shell for server tests. They mostly wait, and a thousand clients need as many descriptors.
 make_room_for_tests() {
-    export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"
+    export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((3 * $(nproc)))}"
     ulimit -Sn 16384 2>/dev/null || ulimit -Sn "$(ulimit -Hn)"
 }
 

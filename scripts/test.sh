@@ -5,7 +5,7 @@
 #   scripts/test.sh --ci                  all checks, and the lints that need Java, Go, helm and other tools
 #   scripts/test.sh PART .. [-- TEXT ..]  only these parts; of server and chaos tests only those with a TEXT in their name
 # FULL=1 runs the long fault loops. TEST_PROFILE=dev uses the unoptimised build of `cargo test`, as --quick does.
-# RUST_TEST_THREADS=N runs N server tests at a time, instead of two for each core.
+# RUST_TEST_THREADS=N runs N server tests at a time, instead of three for each core.
 # Inputs and seeds are the recorded ones, so the result depends on the code alone. scripts/search.sh looks for new ones.
 # In the background, start it with setsid: when its shell ends, the system wakes every server that a test has paused.
 set -euo pipefail
@@ -23,14 +23,24 @@ FOR_TESTS=1
 # shellcheck disable=SC2317,SC2329 # the runner calls it
 build_tests() {
     local name program
-    cargo_test --no-run --message-format=json-render-diagnostics |
+    cargo_build_tests --all-targets
+    cargo_build_tests --quiet --all-targets --message-format=json | tee "$TEST_LOGS/build.json" |
         jq -r 'select(.executable and .target.kind == ["test"]) | "\(.target.name) \(.executable)"' |
         while read -r name program; do ln -s "$program" "$TEST_LOGS/programs/$name"; done
     sync # or the logs of the first servers wait until the build is on the disk
 }
 
+# In the profile `checks` clippy has compiled the tests: see scripts/rustc-wrapper.sh. Cargo repeats its warnings at each build.
+# shellcheck disable=SC2317,SC2329 # the runner calls it
+lint_rust() {
+    [ "$TEST_PROFILE" = checks ] || exec cargo clippy --profile "$TEST_PROFILE" --workspace --all-targets -- -D warnings
+    local warnings
+    warnings="$(jq -r 'select(.reason == "compiler-message") | .message.rendered' "$TEST_LOGS/build.json")"
+    [ -z "$warnings" ] || { echo "$warnings" && return 1; }
+}
+
 make_room_for_tests
-export -f build_tests cargo_test server_of
+export -f build_tests lint_rust cargo_build_tests cargo_test server_of
 export BUILT RELEASE_0_3 TEST_LOGS=target/test-logs
 export REDISRAFT_SO="${REDISRAFT_SO:-$BUILT/deps/libredisraft.so}"
 # Some tests need this release, and one old module is all that this script builds. scripts/upgrade.sh tries the others.

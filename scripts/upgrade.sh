@@ -30,7 +30,7 @@ build() {
         [ "$TEST_PROFILE" != checks ] || unoptimised+=(--config "profile.checks.package.$package.opt-level=0")
     done
     # A build for tests has the same features of the dependencies.
-    (cd "$home/source" && CARGO_TARGET_DIR="$home/build" cargo_test "${unoptimised[@]}" --quiet --locked --no-run --test tidy)
+    (cd "$home/source" && CARGO_TARGET_DIR="$home/build" cargo_build_tests "${unoptimised[@]}" --quiet --locked --test tidy)
     mv "$copy/deps/libredisraft.so" "$home/"
     rm -rf "$home/source" "$home/build"
 }

@@ -1,7 +1,7 @@
 //! The list of all checks.
 //!
 //! A command is a line of bash, run at the root of the repository. `scripts/test.sh` provides its variables and the
-//! functions `build_tests` and `cargo_test`.
+//! functions `build_tests`, `lint_rust` and `cargo_test`.
 
 /// One row of the report.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ pub struct Part {
 /// How much of the machine one job of a part gets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// So many slots. By default there are two for each core, because a server test waits for half of its time.
+    /// So many slots. By default there are three for each core, because a server test waits for most of its time.
     Slots(usize),
     /// The CPU time that the other jobs leave. For work that depends on no clock.
     Idle,
@@ -76,8 +76,9 @@ const ON_EACH_SERVER: &str =
 /// Debian 12 has Redis 7.0, on which the module executes each command itself.
 const ON_INSTALLED: &str =
     "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock tutorial::";
-const ON_VALKEY: &str =
-    "io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write";
+/// The skipped tests choose Valkey by themselves, so the part `server` runs them there.
+const ON_VALKEY: &str = "io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write \
+    --skip unchecked_server_tests_itself --skip pipelined_command_without_its_key";
 
 /// Debian has the source of Redis 8.0.
 const REDIS_SUITE: &str = "QUICK=1 NODES=3 scripts/redis-suite.sh \
@@ -109,9 +110,7 @@ pub const ALL: &[Part] = &[
     idle("seeds", r#""$BUILT/sim" --seeds 0..330 --kept tests/sim/seeds.txt"#).after(BUILD),
     idle("unit", UNIT_TESTS).on("installed").after(BUILD),
     idle("doc-tests", "cargo_test --doc").after(BUILD),
-    // Clippy locks the build directory, so it comes after the other parts that call cargo.
-    idle("clippy", "cargo clippy --profile $TEST_PROFILE --workspace --all-targets -- -D warnings")
-        .after(BUILD),
+    idle("clippy", "lint_rust").after(BUILD),
     idle("seeds-twice", r#""$BUILT/sim" --seeds 0..15 --twice"#).after(BUILD),
 ];
 
