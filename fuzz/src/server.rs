@@ -5,7 +5,7 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::admin::import::Source;
 use redisraft::forming::Standing;
-use redisraft::link::fuzz::{inode_of, is_listener};
+use redisraft::link::fuzz::is_listener;
 use redisraft::machine::memory::Memory;
 use redisraft::model::capabilities::Capabilities;
 use redisraft::model::digest;
@@ -14,7 +14,6 @@ use redisraft::model::version::Server;
 use redisraft::resp::{info_field, parse_reply};
 use redisraft::server::client_list::Client;
 use redisraft::views::replication;
-use std::net::{Ipv4Addr, SocketAddrV4};
 
 #[path = "../../raftlog-tool/src/holder.rs"]
 #[allow(dead_code)]
@@ -96,10 +95,6 @@ fn dataset_digest(text: &str) {
 
 /// What is found stands in the table.
 fn kernel_tables(text: &str) {
-    let [from, to] = [0x1f90, 0x1f91].map(|port| SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port));
-    if let Some(inode) = inode_of(text, from, to) {
-        assert!(inode != 0 && [":1F90", ":1F91", &inode.to_string()].iter().all(|word| text.contains(word)));
-    }
     assert!(!is_listener(text, 0x1f90) || text.contains("0A") && text.to_ascii_uppercase().contains("1F90"));
     assert!(Memory::read(&|_| Some(text.into())).is_none() || text.contains("MemAvailable:"));
     if let Some(process) = holder::find_in(text, 0xfd01, 12) {

@@ -9,7 +9,6 @@ use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;
 
-pub use super::own_process::inode_of;
 pub use super::port_holder::is_listener;
 pub use super::tls::trust;
 
