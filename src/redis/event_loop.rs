@@ -225,11 +225,11 @@ pub fn on_settings(settings: &Settings) -> Result<(), String> {
     };
     logger::configure(settings);
     slots::configure(state.serving, settings);
-    match command_table::read(state.serving.context, settings) {
-        Ok(table) => *state.serving.table.borrow_mut() = table,
-        Err(error) => log::error!("cannot read the server's commands again: {error}"),
-    }
     if settings.ignored_commands != module_settings::previous().ignored_commands {
+        match command_table::read(state.serving.context, settings) {
+            Ok(table) => *state.serving.table.borrow_mut() = table,
+            Err(error) => log::error!("cannot read the server's commands again: {error}"),
+        }
         mistakes::list_ignored(state.serving.context, settings);
     }
     if settings.follower_proxy && state.serving.roles.is_member() {
