@@ -117,3 +117,13 @@ fn only_a_user_that_may_join_or_names_raft_tap_gets_the_secret() {
         assert_eq!(admin.run(&format!("ACL DRYRUN ann {TAP}")).is_ok(), is_allowed, "{rules}");
     }
 }
+
+#[test]
+fn replicaof_does_not_repeat_the_password_of_a_url() {
+    let _serial = serial(seconds(120));
+    let server = Server::start(Setup::with_module());
+    let reply =
+        server.connect().run(&format!("REPLICAOF redis://ann:{PASSWORD}@127.0.0.1 {}", server.port()));
+    assert!(reply.is_error("ERR 'redis://(hidden)@127.0.0.1' is not a host"), "{reply}");
+    assert!(!server.log_text().contains(PASSWORD));
+}

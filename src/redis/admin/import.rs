@@ -5,7 +5,7 @@
 
 use crate::admin::import::{Completeness, Host, Position, Source};
 use crate::link::client::Client;
-use crate::model::address::HostPort;
+use crate::model::address::{without_password, HostPort};
 use crate::model::capabilities::Capabilities;
 use crate::model::clock;
 use crate::model::errors::LOADING;
@@ -79,6 +79,13 @@ impl Import {
     }
 
     fn begin(&self, ctx: &Ctx, host: &str, port: &str) -> Result<(), String> {
+        let shown = without_password(host);
+        if shown != host {
+            return Err(format!(
+                "'{}' is not a host: set masteruser and masterauth for the login",
+                shortened(&shown)
+            ));
+        }
         let number = port.parse().map_err(|_| format!("'{}' is not a port", shortened(port)))?;
         let source = Remote::new(ctx, HostPort { host, port: number }.to_string())?;
         source.check_kind(ctx)?;
