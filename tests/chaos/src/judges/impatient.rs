@@ -19,7 +19,7 @@ use cluster::{parse_info, Connection, Value, PATIENCE};
 
 const APPEND: &str = "local term = redis.call('INFO', 'raft'):match('raft_current_term:(%d+)') \
                       return redis.call('RPUSH', KEYS[1], ARGV[1] .. ':' .. term)";
-/// The shortest one also abandons writes without any fault.
+/// How long a client waits for a reply. With 2 ms it gives up writes even when nothing fails.
 const TIMEOUTS_MS: [u64; 7] = [2, 50, 100, 100, 200, 200, 300];
 /// The timeout of the first write after an abandoned one, which outlasts a failover.
 const LONG_TIMEOUT: Duration = Duration::from_secs(4);

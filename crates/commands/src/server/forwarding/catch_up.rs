@@ -17,7 +17,7 @@ use std::time::Duration;
 /// A node that is further behind invalidates all keys.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// The position of the last of the client's next replies that says that a message was published.
+/// Finds the last reply in `outcome` whose command has published a message, and returns its position.
 pub(super) fn last_message<H: Handles>(client: &mut Client<H>, outcome: &BatchOutcome) -> Option<usize> {
     let BatchOutcome::Replies(replies) = outcome else { return None };
     let has_run = |reply: &[u8]| matches!(reply, [b':' | b'*', b'0'..=b'9', ..]);
