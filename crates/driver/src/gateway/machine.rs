@@ -40,6 +40,7 @@ struct Tap {
     address: String,
     timeout_us: u64,
     has_answered: bool,
+    called_at_us: u64,
     /// The number and the question of the call under way.
     call: Option<(u64, Question)>,
 }
@@ -203,7 +204,7 @@ impl Machine {
             let address = self.route.choose(&seeds, view.now_us).expect("a gateway has seeds");
             let doublings = self.route.failed_rounds(seeds.len()).min(MAX_DOUBLINGS);
             let timeout_us = (settings.election_timeout_ms * 1000) << doublings;
-            self.tap = Some(Tap { address, timeout_us, has_answered: false, call: None });
+            self.tap = Some(Tap { address, timeout_us, has_answered: false, called_at_us: 0, call: None });
         }
         let Some(tap) = self.tap.take_if(|tap| tap.call.is_none()) else { return };
         // A member that may not be sound answers sooner, so that another one can be tried.
@@ -219,7 +220,7 @@ impl Machine {
             ..self.knowledge.question()
         };
         let number = self.call(Line::Tap, tap.address.clone(), question, tap.timeout_us);
-        self.tap = Some(Tap { call: Some((number, question)), ..tap });
+        self.tap = Some(Tap { call: Some((number, question)), called_at_us: view.now_us, ..tap });
     }
 
     fn take_news(
@@ -241,6 +242,7 @@ impl Machine {
                 log::info!("this gateway taps node {} at {address}", outline.id);
                 self.set_member(address);
             }
+            self.shorten_timeout(view);
             self.problems.clear();
             self.search_until_us = None;
         } else {
@@ -266,6 +268,13 @@ impl Machine {
             self.close_tap(view);
         }
         Ok(())
+    }
+
+    /// Only a member that answers slowly keeps a doubled timeout. It delays the switch when that member stands still.
+    fn shorten_timeout(&mut self, view: &View) {
+        let Some(tap) = &mut self.tap else { return };
+        let needed_us = 2 * view.now_us.saturating_sub(tap.called_at_us);
+        tap.timeout_us = tap.timeout_us.min(needed_us).max(view.settings.election_timeout_ms * 1000);
     }
 
     fn close_tap(&mut self, view: &View) -> Option<Tap> {

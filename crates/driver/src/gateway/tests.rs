@@ -211,3 +211,19 @@ fn problem_of_a_removed_seed_is_forgotten() {
     gateway.fail(Line::Tap, "ERR second");
     assert_eq!(gateway.status.obstacle, "no member can be used (n:3: second)");
 }
+
+#[test]
+fn timeout_of_an_outage_stays_only_while_answers_are_slow() {
+    let mut gateway = Driven::started();
+    let usual_us = gateway.calls[&Line::Tap].timeout_us;
+    for _ in 0..3 {
+        gateway.fail(Line::Tap, "LOADING");
+        gateway.pass(gateway.settings.reconnect_interval_ms * 1000);
+    }
+    for (answer_us, timeout_us) in [(5 * usual_us, 8 * usual_us), (2 * usual_us, 4 * usual_us), (1, usual_us)]
+    {
+        gateway.pass(answer_us);
+        gateway.answer(Line::Tap, news(1));
+        assert_eq!(gateway.calls[&Line::Tap].timeout_us, timeout_us);
+    }
+}
