@@ -110,6 +110,10 @@ impl Host<Real> for Server<'_> {
         Duration::from_micros(clock::now_us())
     }
 
+    fn connection_timeout(&self) -> Duration {
+        Duration::from_millis(module_settings::current().connection_timeout_ms)
+    }
+
     fn leader_wait(&self) -> Duration {
         Duration::from_millis(module_settings::current().leader_wait_ms)
     }

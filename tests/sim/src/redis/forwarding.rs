@@ -213,6 +213,10 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         Duration::from_micros(self.turn.now_us)
     }
 
+    fn connection_timeout(&self) -> Duration {
+        Duration::from_secs(3)
+    }
+
     fn leader_wait(&self) -> Duration {
         Duration::from_micros(self.server.habits.leader_wait_us)
     }

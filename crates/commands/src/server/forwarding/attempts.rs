@@ -26,6 +26,8 @@ pub struct Attempts {
     wait: Duration,
     deadline: Duration,
     grace: Duration,
+    /// The time of all attempts that have ended while they were connecting.
+    connecting: Duration,
     /// The node of the last attempt.
     asked: Option<u64>,
     sent_at: Duration,
@@ -40,6 +42,7 @@ impl Attempts {
             wait,
             deadline: now + wait,
             grace: Duration::ZERO,
+            connecting: Duration::ZERO,
             asked: None,
             sent_at: now,
             next_at: now,
@@ -77,6 +80,16 @@ impl Attempts {
     /// A leader has kept the command until now, and has redirected it.
     pub fn discount_attempt(&mut self, now: Duration) {
         self.deadline += self.since_sent(now);
+    }
+
+    /// The attempt has ended before its connection was ready. A busy leader accepts connections slowly, above all with TLS.
+    /// If it fails meanwhile, the command still has its whole wait for the next leader. Attempts that have together taken
+    /// `timeout` show that the leader cannot be reached.
+    pub fn discount_connecting(&mut self, timeout: Duration, now: Duration) {
+        self.connecting += self.since_sent(now);
+        if self.connecting < timeout {
+            self.discount_attempt(now);
+        }
     }
 
     /// The redirected command waits for a key.

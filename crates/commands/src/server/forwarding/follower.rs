@@ -682,6 +682,7 @@ impl<H: Handles> Follower<H> {
             }
             BatchOutcome::NotSent(reason) => {
                 log::debug!("a command of client {} did not reach the leader: {reason}", client.id);
+                client.attempts.discount_connecting(host.connection_timeout(), now);
                 client.retry(&self.library, host.now())
             }
             BatchOutcome::Unknown(reason) => {
@@ -730,7 +731,10 @@ impl<H: Handles> Follower<H> {
                 scripts.iter().for_each(|script| script.settle(client.term))
             }
             BatchOutcome::Refused(reason) => refusal = Some(reason),
-            _ => client.attempts.pause(host.now()),
+            _ => {
+                client.attempts.discount_connecting(host.connection_timeout(), host.now());
+                client.attempts.pause(host.now())
+            }
         }
         self.give_back(host, connection, is_clean);
         refusal.map_or(Ok(()), |reason| client.refuse(host, &Refusal::Error(reason)))

@@ -149,6 +149,8 @@ pub trait Host<H: Handles> {
     fn now(&self) -> Duration;
     /// `raft.leader-wait-ms`.
     fn leader_wait(&self) -> Duration;
+    /// `raft.connection-timeout`.
+    fn connection_timeout(&self) -> Duration;
     fn status(&self) -> Arc<Status>;
     fn admits(&self) -> Admits;
     fn is(&self, fact: Fact) -> bool;

@@ -110,3 +110,13 @@ fn a_reset_after_one_failover_does_not_count_as_a_second_leader() {
     server.report(in_doubt());
     assert_eq!((server.sent().len(), server.output().as_str()), (3, ""));
 }
+
+#[test]
+fn slow_connecting_uses_up_the_wait_only_after_the_connection_timeout() {
+    let mut server = Server::after(&["INCR a"]);
+    for is_refused in [false, true] {
+        server.pass(WAIT + WAIT / 10);
+        server.report(BatchOutcome::NotSent("reset".into()));
+        assert_eq!((server.sent(), server.output().starts_with('-')), (vec![1, 1], is_refused));
+    }
+}

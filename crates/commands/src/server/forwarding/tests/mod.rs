@@ -66,6 +66,10 @@ impl Host<Server> for Server {
         self.now
     }
 
+    fn connection_timeout(&self) -> Duration {
+        2 * WAIT
+    }
+
     fn leader_wait(&self) -> Duration {
         WAIT
     }
