@@ -67,12 +67,15 @@ pub fn read_part(
     hasher: &mut Hasher,
     long: &LongValues,
 ) -> Result<Option<u64>, String> {
-    if !ctx.is_from_feed() && key.time_to_live_ms().is_some_and(|left_ms| left_ms < EXPIRY_MARGIN_MS) {
-        return Err("values of other modules that were about to expire".into());
+    const EXPIRING: &str = "values of other modules that were about to expire";
+    let open = || key.open().ok_or(EXPIRING);
+    let (left_ms, address) = open().map(|value| (value.time_to_live_ms(), value.address()))?;
+    if !ctx.is_from_feed() && left_ms.is_some_and(|left_ms| left_ms < EXPIRY_MARGIN_MS) {
+        return Err(EXPIRING.into());
     }
     let (name, mut identity) = (key.name(), Hasher::default());
     identity.add(name);
-    identity.number(key.address() as u64);
+    identity.number(address as u64);
     let identity = identity.digest();
     let read = || {
         let kind = ask(ctx, &[b"TYPE", name]).map_or("unknown".into(), |reply| reply.text());
@@ -90,8 +93,10 @@ pub fn read_part(
             }
         }
         let mut long = long.0.borrow_mut();
-        let memory_bytes = if long.contains(&identity) { LONG_BYTES } else { key.memory_bytes() };
-        let result = match (memory_bytes <= PART_BYTES).then(|| (key.digest(), reading)) {
+        let memory_bytes =
+            if long.contains(&identity) { LONG_BYTES } else { open().map(|value| value.memory_bytes())? };
+        let digest = || open().map(|value| (value.digest(), reading));
+        let result = match (memory_bytes <= PART_BYTES).then(digest).transpose()? {
             None => Err(format!("{} of more than {} kB", unread(), PART_BYTES >> 10)),
             Some((Some(digest), _)) => {
                 hasher.add(&digest);

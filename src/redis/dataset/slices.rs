@@ -6,11 +6,11 @@ use crate::model::clock;
 use crate::model::version::Server;
 use crate::redis::dataset::module_values::{self, LongValues};
 use crate::redis::sys::api::Ctx;
-use crate::redis::sys::internals::values::{Databases, Functions, Key};
+use crate::redis::sys::internals::values::{Databases, Functions, Key, Open};
 use crate::slices::other_types::READING_VERSION;
 use crate::slices::{self, Hasher, Keyspace, Shape, Value, SLICE_US};
 use crate::slices::{Order, Slice, Unread};
-use std::cell::{OnceCell, RefCell};
+use std::cell::{OnceCell, Ref, RefCell};
 use std::sync::Arc;
 
 pub struct Slicer {
@@ -75,7 +75,18 @@ struct Keys<'c> {
     long_values: &'c LongValues,
 }
 
-struct Found<'k>(Key<'k>, &'k Keys<'k>);
+struct Found<'k> {
+    keys: &'k Keys<'k>,
+    key: Key<'k>,
+    /// `None` once commands have read the value.
+    open: RefCell<Option<Open<'k>>>,
+}
+
+impl<'k> Found<'k> {
+    fn value(&self) -> Ref<'_, Open<'k>> {
+        Ref::map(self.open.borrow(), |open| open.as_ref().expect("an opaque part is read last"))
+    }
+}
 
 impl Keyspace for Keys<'_> {
     type Value<'k>
@@ -96,7 +107,8 @@ impl Keyspace for Keys<'_> {
     }
 
     fn find(&self, database: u32, key: &[u8]) -> Option<Found<'_>> {
-        self.databases.find(database, key).map(|key| Found(key, self))
+        let key = self.databases.key(database, key)?;
+        Some(Found { keys: self, open: Some(key.open()?).into(), key })
     }
 
     fn readers(&self) -> u64 {
@@ -111,34 +123,35 @@ impl Keyspace for Keys<'_> {
 
 impl Value for Found<'_> {
     fn shape(&self) -> Shape {
-        self.0.shape()
+        self.value().shape()
     }
 
     fn memory_bytes(&self) -> u64 {
-        self.0.memory_bytes()
+        self.value().memory_bytes()
     }
 
     fn string(&self, read: impl FnOnce(&[u8])) {
-        self.0.string(read)
+        self.value().string(read)
     }
 
     fn element(&self, index: i64, hasher: &mut Hasher) -> bool {
-        self.0.element(index, hasher)
+        self.value().element(index, hasher)
     }
 
     fn entries(&self, from: u128, hasher: &mut Hasher, goes_on: impl FnMut(u128, &mut Hasher) -> bool) {
-        self.0.entries(from, hasher, goes_on)
+        self.value().entries(from, hasher, goes_on)
     }
 
     fn scan(&self, cursor: u64, names: &mut Vec<Vec<u8>>) -> u64 {
-        self.0.scan(cursor, names)
+        self.value().scan(cursor, names)
     }
 
     fn member(&self, name: &[u8], hasher: &mut Hasher) -> bool {
-        self.0.member(name, hasher)
+        self.value().member(name, hasher)
     }
 
     fn opaque(&self, from: u64, hasher: &mut Hasher) -> Result<Option<u64>, String> {
-        module_values::read_part(self.1.ctx, &self.0, from, hasher, self.1.long_values)
+        self.open.take();
+        module_values::read_part(self.keys.ctx, &self.key, from, hasher, self.keys.long_values)
     }
 }

@@ -23,6 +23,7 @@ impl Ctx {
     }
 
     pub(in crate::redis::sys) fn pointer(&self) -> *mut RedisModuleCtx {
+        lock::assert_not_frozen();
         self.0.get().cast()
     }
 

@@ -87,7 +87,7 @@ pub struct OwnedStr(NonNull<RedisModuleString>);
 
 impl OwnedStr {
     pub fn new(content: impl AsRef<[u8]>) -> OwnedStr {
-        lock::assert_held();
+        lock::assert_thread();
         let content = content.as_ref();
         // SAFETY: the bytes are copied; a null context makes the string ours to free.
         unsafe {

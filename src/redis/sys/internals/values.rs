@@ -3,11 +3,14 @@
 //!
 //! `RedisModule_OpenKey` does some of that on every server. So a key is looked up in the server's table, and gets a handle
 //! that is filled in here. The module API then reads through that handle. It has no such lookup for a member or a field.
+//!
+//! A [`Key`] is only a name, and outlives any command. An [`Open`] points to the value, and no command can run beside it.
 
 use super::digest::{without_value, AddBytes, AddValue};
 use super::{function, notifications};
 use crate::model::digest::{Digest, DIGEST_BYTES};
 use crate::model::version::{Kind as ServerKind, Server};
+use crate::redis::sys::api::lock::Frozen;
 use crate::redis::sys::api::{api, Ctx, OwnedStr, Str, OK};
 use crate::slices::{Hasher, Kind, Shape};
 use redis_module::raw;
@@ -83,6 +86,8 @@ pub struct Functions {
     mix: AddBytes,
     xor: AddBytes,
     mix_value: AddValue,
+    /// The bits of its age in the first word of an object.
+    age_bits: u64,
     /// `server.stat_keyspace_hits`, once it was searched for.
     hits: OnceCell<Option<*mut i64>>,
 }
@@ -123,6 +128,7 @@ impl Functions {
                 mix: function(c"mixDigest")?,
                 xor: function(c"xorDigest")?,
                 mix_value: function(c"xorObjectDigest")?,
+                age_bits: age_bits(),
                 hits: OnceCell::new(),
             })
         }
@@ -139,6 +145,18 @@ impl Functions {
             (_, None) => *found.cast::<Text>().add(1),
         })
     }
+}
+
+/// The age has 24 bits. It follows the type and the encoding, unless the count of references does: then it ends the word.
+fn age_bits() -> u64 {
+    let string = OwnedStr::new("");
+    let header = string.pointer().cast::<u64>();
+    // SAFETY: a string is an object, and the second reference is ours.
+    let one_reference = unsafe {
+        let (before, _second) = (header.read(), OwnedStr::own(string.share()));
+        header.read() - before
+    };
+    0xff_ffff << if one_reference < 1 << 32 { 40 } else { 8 }
 }
 
 /// The selected database, unless a handle is not as this file assumes.
@@ -205,30 +223,100 @@ impl<'c> Databases<'c> {
         }
     }
 
-    /// The key's database is selected afterwards. No command may write while the result lives.
-    pub fn find(&self, number: u32, key: &[u8]) -> Option<Key<'c>> {
-        let (database, name) = (self.select(number)?, OwnedStr::new(key));
-        // SAFETY: the handle comes from the server's allocator and has a reference to the name, as `CloseKey` expects.
-        unsafe {
-            let value = self.functions.look_up(database, &name)?;
-            let handle = api!(RedisModule_Calloc)(1, HANDLE_BYTES).cast::<Handle>();
-            let mode = READ | raw::REDISMODULE_OPEN_KEY_ACCESS_EXPIRED as c_int;
-            let (ctx, iterator) = (self.ctx.pointer(), null_mut());
-            handle.write(Handle { ctx, database, name: name.share(), value, iterator, mode });
-            Some(Key { functions: self.functions, handle, number, name })
-        }
+    /// Returns `None` if there is no such database. Otherwise it is selected afterwards.
+    pub fn key(&self, number: u32, name: &[u8]) -> Option<Key<'c>> {
+        let (database, name) = (self.select(number)?, OwnedStr::new(name));
+        Some(Key { ctx: self.ctx, functions: self.functions, database, number, name })
     }
 }
 
-/// A key that exists. The methods for one type must not be called for another.
+/// A name in a database. The key need not exist.
 pub struct Key<'c> {
+    ctx: &'c Ctx,
     functions: &'c Functions,
-    handle: *mut Handle,
+    database: Pointer,
     number: u32,
     name: OwnedStr,
 }
 
-impl Drop for Key<'_> {
+impl<'c> Key<'c> {
+    pub fn name(&self) -> &[u8] {
+        self.name.bytes()
+    }
+
+    fn look_up(&self) -> Option<Text> {
+        // SAFETY: the server frees no database during a callback.
+        unsafe { self.functions.look_up(self.database, &self.name) }
+    }
+
+    /// Returns `None` if the key does not exist.
+    pub fn open(&self) -> Option<Open<'c>> {
+        let (ctx, database, value) = (self.ctx.pointer(), self.database, self.look_up()?);
+        let mode = READ | raw::REDISMODULE_OPEN_KEY_ACCESS_EXPIRED as c_int;
+        // SAFETY: the handle comes from the server's allocator and has a reference to the name, as `CloseKey` expects.
+        unsafe {
+            let handle = api!(RedisModule_Calloc)(1, HANDLE_BYTES).cast::<Handle>();
+            handle.write(Handle {
+                ctx,
+                database,
+                name: self.name.share(),
+                value,
+                iterator: null_mut(),
+                mode,
+            });
+            Some(Open { functions: self.functions, handle, number: self.number, _frozen: Frozen::begin() })
+        }
+    }
+
+    /// Runs commands that read this key, and then takes back its new age and their hits. Returns `None` if the key or the
+    /// counter of hits cannot be found.
+    pub fn unnoticed<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let hits = (*self.functions.hits.get_or_init(|| self.find_hits()))?;
+        let (header, age_bits) = (|| self.look_up().map(Text::cast::<u64>), self.functions.age_bits);
+        // SAFETY: each object was just found, and any age is valid. Only the main thread uses the counter.
+        unsafe {
+            let (age, count) = (header()?.read() & age_bits, hits.read());
+            let result = read();
+            if let Some(header) = header().filter(|header| header.read() & age_bits != age) {
+                header.write(header.read() & !age_bits | age);
+            }
+            hits.write(count);
+            Some(result)
+        }
+    }
+
+    /// The counter is the only number in `server` that follows three lookups of this key.
+    fn find_hits(&self) -> Option<*mut i64> {
+        const LOOKUPS: i64 = 3;
+        let numbers = notifications::numbers_of_server().ok()?;
+        // Each pair of them is one place, and the last pair may be incomplete.
+        let places = numbers.chunks_exact(2).map(|pair| pair[0].cast::<i64>());
+        // SAFETY: each place is within `server`, and each handle is closed.
+        unsafe {
+            let mut places: Vec<_> = places.map(|place| (place, place.read_volatile())).collect();
+            for count in 1..=LOOKUPS {
+                let mode = READ | raw::REDISMODULE_OPEN_KEY_NOTOUCH as c_int;
+                api!(RedisModule_CloseKey)(
+                    api!(RedisModule_OpenKey)(self.ctx.pointer(), self.name.pointer(), mode).cast(),
+                );
+                places.retain(|(place, before)| place.read_volatile() == before.wrapping_add(count));
+            }
+            let [(hits, before)] = places[..] else { return None };
+            hits.write(before);
+            Some(hits)
+        }
+    }
+}
+
+/// The value of a key. Any other call of the server stops the process until this is dropped.
+pub struct Open<'c> {
+    functions: &'c Functions,
+    handle: *mut Handle,
+    number: u32,
+    _frozen: Frozen,
+}
+
+impl Drop for Open<'_> {
     fn drop(&mut self) {
         // SAFETY: the handle is not used afterwards.
         unsafe { api!(RedisModule_CloseKey)(self.key()) };
@@ -250,7 +338,7 @@ unsafe fn consume(string: Text, hasher: &mut Hasher) {
     api!(RedisModule_FreeString)(null_mut(), string);
 }
 
-impl Key<'_> {
+impl Open<'_> {
     fn key(&self) -> *mut raw::RedisModuleKey {
         self.handle.cast()
     }
@@ -258,10 +346,6 @@ impl Key<'_> {
     fn value(&self) -> Text {
         // SAFETY: the handle lives as long as `self`.
         unsafe { (*self.handle).value }
-    }
-
-    pub fn name(&self) -> &[u8] {
-        self.name.bytes()
     }
 
     /// Changes when the key is given another value, and hardly ever otherwise.
@@ -305,7 +389,7 @@ impl Key<'_> {
     pub fn memory_bytes(&self) -> u64 {
         // SAFETY: the function takes a value of any type.
         unsafe {
-            (self.functions.memory)(self.name.pointer(), self.value(), SAMPLES, self.number as c_int) as u64
+            (self.functions.memory)((*self.handle).name, self.value(), SAMPLES, self.number as c_int) as u64
         }
     }
 
@@ -417,49 +501,9 @@ impl Key<'_> {
     pub fn digest(&self) -> Option<Digest> {
         let (Functions { mix, xor, mix_value, .. }, mut digest) = (self.functions, [0; DIGEST_BYTES]);
         // SAFETY: the digest has the server's length, and the value is only read.
-        unsafe { mix_value((*self.handle).database, self.name.pointer(), digest.as_mut_ptr(), self.value()) };
+        unsafe { mix_value((*self.handle).database, (*self.handle).name, digest.as_mut_ptr(), self.value()) };
         let empty = without_value(*mix, *xor, [0; DIGEST_BYTES], self.shape().expires);
         (digest != empty).then_some(digest)
-    }
-
-    /// Runs commands that only read this key, and then takes back its new age and their hits. The key must not expire
-    /// meanwhile. Returns `None` if the counter of hits cannot be found.
-    pub fn unnoticed<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
-        // SAFETY: the first word of an object has its age beside fields that reading leaves as they are. It is written
-        // only if the object is still there. Only the main thread uses the counter.
-        unsafe {
-            let hits = (*self.functions.hits.get_or_init(|| self.find_hits()))?;
-            let header = self.value().cast::<u64>();
-            let (before, count) = (header.read(), hits.read());
-            let result = read();
-            let found = self.functions.look_up((*self.handle).database, &self.name);
-            if found != Some(self.value()) {
-                (*self.handle).value = null_mut();
-            } else if header.read() != before {
-                header.write(before);
-            }
-            hits.write(count);
-            Some(result)
-        }
-    }
-
-    /// The counter is the only number in `server` that follows three lookups of this key.
-    unsafe fn find_hits(&self) -> Option<*mut i64> {
-        const LOOKUPS: i64 = 3;
-        let numbers = notifications::numbers_of_server().ok()?;
-        // Each pair of them is one place, and the last pair may be incomplete.
-        let places = numbers.chunks_exact(2).map(|pair| pair[0].cast::<i64>());
-        let mut places: Vec<_> = places.map(|place| (place, place.read_volatile())).collect();
-        for count in 1..=LOOKUPS {
-            let mode = READ | raw::REDISMODULE_OPEN_KEY_NOTOUCH as c_int;
-            api!(RedisModule_CloseKey)(
-                api!(RedisModule_OpenKey)((*self.handle).ctx, self.name.pointer(), mode).cast(),
-            );
-            places.retain(|(place, before)| place.read_volatile() == before.wrapping_add(count));
-        }
-        let [(hits, before)] = places[..] else { return None };
-        hits.write(before);
-        Some(hits)
     }
 }
 
