@@ -3,6 +3,7 @@
 use super::{conjure, registered, Stateless};
 use crate::redis::sys::api::{api, lock, Ctx, OK};
 use crate::redis::sys::internals::sender;
+use crate::redis::sys::output::Client;
 use crate::redis::sys::process::{child, crash};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleEvent, RedisModuleInfoCtx};
 use std::ffi::{c_int, c_void, CStr, CString};
@@ -66,6 +67,7 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
             tell(Event::Connected((*data.cast::<raw::RedisModuleClientInfo>()).id))
         }
         (raw::REDISMODULE_EVENT_CLIENT_CHANGE, raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_DISCONNECTED) => {
+            Client::before_free();
             tell(Event::Disconnected((*data.cast::<raw::RedisModuleClientInfo>()).id));
             sender::look_again();
         }

@@ -103,20 +103,17 @@ pub(in crate::redis::sys) fn is_being_read(client: Client) -> bool {
 /// [`is_being_read`] by id. Such a client must not be protected while the server handles events: Valkey would forget the
 /// command that the thread has parsed, and panic at the next one.
 pub fn has_unseen_input(id: u64) -> bool {
-    Client::find(id).is_some_and(is_being_read)
+    Client::with(id, is_being_read) == Some(true)
 }
 
 /// Writes some of the output of a client whose last job the main thread has not finished, for which `writeToClient` does
-/// nothing. Returns `false` if the client has no such job. To be called within [`Client::alone`].
-pub(in crate::redis::sys) fn write_between_jobs(client: Client) -> bool {
+/// nothing. Returns `false` if the client has no such job.
+pub(in crate::redis::sys) unsafe fn write_between_jobs(client: Client) -> bool {
     let has_job = |jobs: &&Jobs| !is_idle(client, jobs.read_state) || !is_idle(client, jobs.write_state);
     let Some(jobs) = JOBS.get().filter(has_job) else { return false };
-    // SAFETY: the main thread, and a live client that no thread uses and whose last write is settled.
-    unsafe {
-        (jobs.write)(client.pointer());
-        (jobs.free_written)(client.pointer());
-        client.pointer().byte_add(jobs.written).cast::<c_int>().write(0);
-    }
+    (jobs.write)(client.pointer());
+    (jobs.free_written)(client.pointer());
+    client.pointer().byte_add(jobs.written).cast::<c_int>().write(0);
     true
 }
 

@@ -48,10 +48,10 @@ fn functions() -> &'static Functions {
 }
 
 /// Puts an encoded reply at the end of the client's output, unless the client is gone.
-pub fn append_reply(client: u64, reply: &[u8]) {
-    if let Some(client) = Client::find(client).filter(|_| !reply.is_empty()) {
+pub fn append_reply(id: u64, reply: &[u8]) {
+    if !reply.is_empty() {
         // SAFETY: the server's main thread, a live client, and bytes that the server copies.
-        client.alone(|| unsafe {
+        Client::with_alone(id, |client| unsafe {
             (functions().append)(client.pointer(), reply.as_ptr(), reply.len());
             client.schedule_write();
         });
@@ -87,9 +87,7 @@ pub(in crate::redis::sys) fn has_byte(stand_in: usize, address: usize) -> bool {
 /// Lets the server write the output of a pinned client up to `first`, its first placeholder, or all if it has none.
 pub fn write_up_to(id: u64, first: Option<&Placeholder>) {
     let address = first.map_or(0, |placeholder| placeholder.stand_in as usize);
-    if let Some(client) = Client::find(id) {
-        client.alone(|| with_client(id, |gate, client| gate.allow_writes(client, address)));
-    }
+    Client::with_alone(id, |_| with_client(id, |gate, client| gate.allow_writes(client, address)));
 }
 
 /// # Safety
@@ -111,9 +109,8 @@ pub struct Placeholder {
 impl Placeholder {
     /// Reserves the end of the output of a connected client.
     pub fn append(id: u64) -> Placeholder {
-        let client = Client::find(id).expect("the client is connected");
         // SAFETY: the server's main thread, and a live client whose list of replies no thread reads.
-        client.alone(|| unsafe {
+        Client::with_alone(id, |client| unsafe {
             let pinned = Pinned::new(id);
             let (node, mut stand_in) = ((functions().reserve)(client.pointer()), null_mut::<StandIn>());
             if !node.is_null() {
@@ -123,6 +120,7 @@ impl Placeholder {
             }
             Placeholder { client: pinned, stand_in }
         })
+        .expect("the client is connected")
     }
 
     pub fn takes_reply(&self) -> bool {
@@ -133,10 +131,10 @@ impl Placeholder {
     ///
     /// The server adds nodes only at the end of the list. So the blocks from this placeholder on each move one node back.
     pub fn reserve_before(&self) -> Option<Placeholder> {
-        let client = Client::find(self.client.id()).filter(|_| self.takes_reply())?;
+        let id = self.takes_reply().then(|| self.client.id())?;
         // SAFETY: both stand-ins are in the list of this client, and nothing from the first one on was written. Between
         // replies each node has a block.
-        client.alone(|| unsafe {
+        Client::with_alone(id, |client| unsafe {
             let new = Placeholder::append(client.id());
             if !new.takes_reply() {
                 new.client.release();
@@ -149,13 +147,13 @@ impl Placeholder {
             }
             set_block(place, new.stand_in);
             Some(new)
-        })
+        })?
     }
 
     pub fn fill(self, reply: &[u8]) {
-        let Some(client) = Client::find(self.client.id()) else { return };
+        let id = self.client.id();
         // SAFETY: the stand-in is null or still in the list of this client.
-        client.alone(|| unsafe {
+        Client::with_alone(id, |client| unsafe {
             if self.takes_reply() {
                 let node = (*self.stand_in).node;
                 api!(RedisModule_Free)(std::mem::replace(&mut (*node).block, null_mut()).cast());

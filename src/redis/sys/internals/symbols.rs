@@ -104,9 +104,7 @@ pub fn is_connected(id: u64) -> bool {
 /// Does nothing if the client is gone.
 fn act_on(id: u64, act: Act) {
     // SAFETY: the client was just found.
-    if let Some(client) = Client::find(id) {
-        unsafe { act(client.pointer()) };
-    }
+    Client::with(id, |client| unsafe { act(client.pointer()) });
 }
 
 /// Dumps the dataset to `file`, and returns whether that has succeeded.
@@ -127,13 +125,13 @@ pub fn shield<T>(id: u64, work: impl FnOnce() -> T) -> T {
 /// Whether a reply would reach the client. It would not after `CLIENT REPLY OFF` or `SKIP`.
 pub fn takes_replies(id: u64) -> bool {
     // SAFETY: the client was just found. The server skips a client that then has nothing to write.
-    Client::find(id).is_some_and(|client| unsafe { (symbols().prepare_reply)(client.pointer()) } == 0)
+    Client::with(id, |client| unsafe { (symbols().prepare_reply)(client.pointer()) }) == Some(0)
 }
 
 /// Whether the client is connected, and the server would run its commands without `-NOAUTH`.
 pub fn is_logged_in(id: u64) -> bool {
     // SAFETY: the client was just found, and is only read.
-    Client::find(id).is_some_and(|client| unsafe { (symbols().must_log_in)(client.pointer()) } == 0)
+    Client::with(id, |client| unsafe { (symbols().must_log_in)(client.pointer()) }) == Some(0)
 }
 
 /// Ends the wait of a client that the server has blocked on keys, or postponed. `error` begins with its code. Returns
@@ -146,15 +144,15 @@ pub fn unblock_with_error(id: u64, error: impl FnOnce() -> String) -> bool {
     let error =
         CString::new(format!("-{}", error()).replace(char::is_control, " ")).expect("no zero is left");
     // SAFETY: the client was just found, and the text is copied.
-    Client::find(id).map(|client| unsafe { unblock(client.pointer(), error.as_ptr()) }).is_some()
+    Client::with(id, |client| unsafe { unblock(client.pointer(), error.as_ptr()) }).is_some()
 }
 
 /// Ends the wait of a client that the server has blocked on keys. The caller owes it the reply.
 pub fn unblock_without_reply(id: u64) {
     let unblock = symbols().unblock.expect("a server that runs commands natively has it");
-    if let Some(client) = Client::find(id).filter(|_| api::is_blocked(id)) {
+    if api::is_blocked(id) {
         // SAFETY: the client was just found and is blocked. The server adds no reply for a null text.
-        unsafe { unblock(client.pointer(), std::ptr::null()) };
+        Client::with(id, |client| unsafe { unblock(client.pointer(), std::ptr::null()) });
     }
 }
 
@@ -171,22 +169,20 @@ pub(in crate::redis::sys) unsafe fn discard_transaction(client: Client) {
 
 /// Discards the transaction of a client, and ends its watch. To be called between two commands.
 pub fn end_transaction(id: u64) {
-    if let Some(client) = Client::find(id) {
-        // SAFETY: no command is running.
-        client.alone(|| unsafe { discard_transaction(client) });
-    }
+    // SAFETY: no command is running.
+    Client::with_alone(id, |client| unsafe { discard_transaction(client) });
 }
 
 /// Watches `key` as `WATCH` does, unless the client is in a transaction.
 pub fn watch(id: u64, key: &Str) {
-    if let Some(client) = Client::find(id).filter(|_| !api::is_in_transaction(id)) {
+    if !api::is_in_transaction(id) {
         // SAFETY: the client was just found, and the server takes a reference of its own to the key.
-        unsafe {
+        Client::with(id, |client| unsafe {
             // Since Valkey 8.1 this call allocates the list of watched keys. It keeps existing state, except for the
             // count of queued commands, which is 0 anyway.
             (symbols().make_watching)(client.pointer());
             (symbols().watch)(client.pointer(), key.pointer());
-        }
+        });
     }
 }
 

@@ -68,8 +68,10 @@ pub fn remember(client: u64, key: &[u8]) {
 
 /// Tells one client to drop the key, if it has tracking on.
 pub fn invalidate(id: u64, key: &[u8]) {
-    if let Some(client) = Client::find(id).filter(|_| api::is_tracking(id)) {
+    if api::is_tracking(id) {
         // SAFETY: a live client with the state of tracking, and bytes that the server copies.
-        client.alone(|| unsafe { (symbols().send)(client.pointer(), key.as_ptr(), key.len(), 0) });
+        Client::with_alone(id, |client| unsafe {
+            (symbols().send)(client.pointer(), key.as_ptr(), key.len(), 0)
+        });
     }
 }

@@ -50,7 +50,8 @@ pub fn find() -> Result<(), String> {
     Ok(())
 }
 
-/// To be called by any thread that has read from a connection. `client` returns its client, if it has one.
+/// To be called by any thread that has read from a connection. `client` returns its client, if it has one. Only
+/// the main thread calls that.
 #[inline]
 pub(in crate::redis::sys) fn note_read<'a>(client: impl FnOnce() -> Option<Client<'a>>) {
     let Some(functions) = FUNCTIONS.get() else { return };
@@ -75,8 +76,7 @@ pub fn end_turn() {
     let Some(functions) = FUNCTIONS.get() else { return };
     let Clients { unparsed, queued } = &mut *clients();
     queued.clear();
-    unparsed.retain(|id| {
-        let Some(client) = Client::find(*id) else { return false };
+    let mut still_waits = |client: Client| {
         // SAFETY: the main thread, and a live client that no thread parses. None gets it while it is in the queue.
         unsafe {
             if io_jobs::is_being_read(client) || (functions.can_parse)(client.pointer()) == 0 {
@@ -84,9 +84,10 @@ pub fn end_turn() {
             }
             (functions.queue)(client.pointer());
         }
-        queued.insert(*id);
+        queued.insert(client.id());
         false
-    });
+    };
+    unparsed.retain(|id| Client::with(*id, &mut still_waits) == Some(true));
     if !queued.is_empty() {
         timers::turn_again();
     }

@@ -15,7 +15,7 @@ pub fn at_gate(client: Client) -> Option<gate::Client> {
 }
 
 pub fn with_client<T>(id: u64, work: impl FnOnce(&mut gate::Gate, gate::Client) -> T) -> Option<T> {
-    let client = Client::find(id).and_then(at_gate)?;
+    let client = Client::with(id, at_gate).flatten()?;
     Some(with_gate(|gate| work(gate, client)))
 }
 
@@ -40,33 +40,34 @@ impl Pinned {
 
 /// Whether the server has output for the client that it has not written.
 pub fn has_replies(id: u64) -> bool {
-    Client::find(id).is_some_and(Client::has_replies)
+    Client::with(id, |client| client.has_replies()) == Some(true)
 }
 
 /// The memory of the client's unwritten output, as `client-output-buffer-limit` counts it.
 pub fn backlog(id: u64) -> usize {
-    Client::find(id).map_or(0, Client::backlog)
+    Client::with(id, |client| client.backlog()).unwrap_or(0)
 }
 
 /// The written bytes that are still in the client's socket.
 pub fn bytes_in_socket(id: u64) -> usize {
-    Client::find(id).and_then(|client| super::sockets::queued(client.connection().fd())).unwrap_or(0)
+    Client::with(id, |client| client.connection().fd()).and_then(super::sockets::queued).unwrap_or(0)
 }
 
 /// Makes the server write some of the client's output now, for a receipt.
 pub fn flush(id: u64) {
-    let Some(client) = Client::find(id) else { return };
-    client.flush();
-    if let Some(own) = client.has_replies().then(|| at_gate(client)).flatten() {
-        with_gate(|gate| gate.begin_flush(own));
+    Client::with(id, |client| {
         client.flush();
-        with_gate(|gate| gate.end_flush(own));
-    }
+        if let Some(own) = client.has_replies().then(|| at_gate(client)).flatten() {
+            with_gate(|gate| gate.begin_flush(own));
+            client.flush();
+            with_gate(|gate| gate.end_flush(own));
+        }
+    });
 }
 
 /// Lets [`flush`] work for the client whose command runs, for as long as it is connected.
 pub fn keep_on_main_thread(id: u64) {
-    Client::find(id).into_iter().for_each(Client::keep_on_main_thread);
+    Client::with(id, |client| client.keep_on_main_thread());
 }
 
 /// Whether the client has replies that have not left, be they at the gate.
@@ -76,29 +77,32 @@ pub fn has_unsent(id: u64) -> bool {
 
 /// Whether the client has closed its end of the connection.
 pub fn has_hung_up(id: u64) -> bool {
-    Client::find(id).and_then(at_gate).is_some_and(|client| super::sockets::has_hung_up(client.socket))
+    Client::with(id, at_gate).flatten().is_some_and(|client| super::sockets::has_hung_up(client.socket))
 }
 
 /// Disconnects a client without another byte. The server frees it at the end of the turn.
 pub fn cut_off(id: u64) {
     with_client(id, gate::Gate::cut);
-    Client::find(id).into_iter().for_each(Client::free_later);
+    Client::with(id, |client| client.free_later());
 }
 
 /// Takes the sockets that the gate has shut out of the event loop, puts those back that it has opened, and frees the
 /// clients of those that it has given up.
 pub fn follow_gate() {
     let (changed, broken) = with_gate(|gate| (gate.take_changed(), gate.take_broken()));
-    broken.into_iter().filter_map(Client::find).for_each(Client::free_later);
+    for id in broken {
+        Client::with(id, |client| client.free_later());
+    }
     for (id, is_shut) in changed {
-        let Some(client) = Client::find(id) else { continue };
-        if !is_shut {
-            client.resume();
-            continue;
-        }
-        client.park();
-        if with_gate(|gate| gate.writes_up_to(client.connection().fd()).is_some()) {
-            client.alone(|| client.schedule_write());
-        }
+        Client::with(id, |client| {
+            if !is_shut {
+                return client.resume();
+            }
+            client.park();
+            if with_gate(|gate| gate.writes_up_to(client.connection().fd()).is_some()) {
+                // SAFETY: no thread uses the client.
+                client.alone(|| unsafe { client.schedule_write() });
+            }
+        });
     }
 }

@@ -14,10 +14,10 @@ use std::mem::transmute;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
-type Accept = unsafe extern "C" fn(Connection, usize) -> c_int;
+type Accept = unsafe extern "C" fn(&Connection, usize) -> c_int;
 
 struct Admission {
-    create_client: unsafe extern "C" fn(Connection) -> *const u64,
+    create_client: unsafe extern "C" fn(&Connection) -> *const u64,
     on_accepted: usize,
     has_room: fn() -> bool,
     admit: fn(u64),
@@ -38,7 +38,7 @@ pub fn open(has_room: fn() -> bool, admit: fn(u64)) -> Result<(), String> {
 
 /// Whether the server must not write these bytes, because they refuse a connection that is let in.
 #[inline]
-pub(super) fn withholds(connection: Connection, bytes: &[u8]) -> bool {
+pub(super) fn withholds(connection: &Connection, bytes: &[u8]) -> bool {
     if !bytes.strip_prefix(b"-").is_some_and(|error| error.starts_with(REFUSAL.as_bytes()))
         || connection.has_client()
     {
@@ -65,7 +65,7 @@ fn is_of_this_machine(socket: c_int) -> bool {
 }
 
 /// Accepts the connection that the server is about to close, if its refusal was withheld. Returns whether it was.
-pub(super) fn lets_in(connection: Connection) -> bool {
+pub(super) fn lets_in(connection: &Connection) -> bool {
     let Some(admission) = ADMISSION.get().filter(|_| WITHHELD.take() == Some(connection.fd())) else {
         return false;
     };
@@ -75,7 +75,7 @@ pub(super) fn lets_in(connection: Connection) -> bool {
         (admission.admit)(id);
         let accept = transmute::<usize, Accept>(connection.table().get(layout().slots.accept));
         if accept(connection, admission.on_accepted) != 0 {
-            Client::find(id).into_iter().for_each(Client::free_later);
+            Client::with(id, |client| client.free_later());
         }
     }
     true

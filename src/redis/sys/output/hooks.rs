@@ -19,9 +19,9 @@ use std::mem::transmute;
 use std::slice::from_raw_parts;
 use std::sync::OnceLock;
 
-type Transfer = unsafe extern "C" fn(Connection, *const c_void, usize) -> c_int;
-type TransferPieces = unsafe extern "C" fn(Connection, *const libc::iovec, c_int) -> c_int;
-type End = unsafe extern "C" fn(Connection);
+type Transfer = unsafe extern "C" fn(&Connection, *const c_void, usize) -> c_int;
+type TransferPieces = unsafe extern "C" fn(&Connection, *const libc::iovec, c_int) -> c_int;
+type End = unsafe extern "C" fn(&Connection);
 
 /// The server's own functions of one table.
 struct Own {
@@ -54,7 +54,8 @@ pub fn socket_of(client: Client) -> Result<c_int, String> {
         if OWN[TLS].get().is_some() || !api::talks_tls(client.id()) {
             return Err("its connection is neither TCP, nor a Unix socket, nor TLS".into());
         }
-        tls::prepare(connection)?;
+        // SAFETY: the server has just said that the client talks TLS.
+        unsafe { tls::prepare(connection)? };
         install::<TLS>(table);
     }
     Ok(connection.fd())
@@ -90,8 +91,8 @@ fn would_block() -> c_int {
 }
 
 /// Returns the result of a write. `pass` makes it with the server's own function, if the gate allows that.
-fn intercept<'b, const KIND: usize>(
-    connection: Connection,
+unsafe fn intercept<'b, const KIND: usize>(
+    connection: &Connection,
     pieces: impl Iterator<Item = &'b [u8]> + Clone,
     pass: impl FnOnce() -> c_int,
 ) -> c_int {
@@ -130,7 +131,7 @@ fn intercept<'b, const KIND: usize>(
 }
 
 unsafe extern "C" fn write<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     bytes: *const c_void,
     length: usize,
 ) -> c_int {
@@ -143,7 +144,7 @@ unsafe extern "C" fn write<const KIND: usize>(
 
 /// Leaves out a pinned client's first placeholder and all that follows. If nothing comes before the placeholder, the
 /// connection is shut again, so the gate refuses the whole vector.
-fn before_placeholder(connection: Connection, vector: &[libc::iovec]) -> &[libc::iovec] {
+fn before_placeholder<'v>(connection: &Connection, vector: &'v [libc::iovec]) -> &'v [libc::iovec] {
     with_gate(|gate| {
         let find =
             |address| vector.iter().position(|piece| placeholder::has_byte(address, piece.iov_base as usize));
@@ -157,7 +158,7 @@ fn before_placeholder(connection: Connection, vector: &[libc::iovec]) -> &[libc:
 }
 
 unsafe extern "C" fn writev<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     vector: *const libc::iovec,
     count: c_int,
 ) -> c_int {
@@ -170,7 +171,7 @@ unsafe extern "C" fn writev<const KIND: usize>(
 }
 
 unsafe extern "C" fn read<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     buffer: *const c_void,
     length: usize,
 ) -> c_int {
@@ -186,7 +187,7 @@ unsafe extern "C" fn read<const KIND: usize>(
 
 /// The socket of a shut connection has room, so a handler would be called in a busy loop.
 unsafe extern "C" fn set_write_handler<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     handler: usize,
     barrier: c_int,
 ) -> c_int {
@@ -195,7 +196,7 @@ unsafe extern "C" fn set_write_handler<const KIND: usize>(
 }
 
 /// TLS ends its `shutdown` and `close` with those of TCP.
-unsafe extern "C" fn shutdown<const KIND: usize>(connection: Connection) {
+unsafe extern "C" fn shutdown<const KIND: usize>(connection: &Connection) {
     let keeps = with_gate(|gate| {
         gate.closing(connection.fd());
         gate.keeps(connection.fd())
@@ -205,7 +206,7 @@ unsafe extern "C" fn shutdown<const KIND: usize>(connection: Connection) {
     }
 }
 
-unsafe extern "C" fn close<const KIND: usize>(connection: Connection) {
+unsafe extern "C" fn close<const KIND: usize>(connection: &Connection) {
     if guests::lets_in(connection) {
         return;
     }

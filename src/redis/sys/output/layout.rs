@@ -10,7 +10,7 @@
 
 use crate::model::version::{Kind, Server};
 use crate::redis::sys::internals::{function, io_jobs, symbol, symbols};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell, UnsafeCell};
 use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
@@ -28,7 +28,7 @@ type Ask = unsafe extern "C" fn(*mut c_void) -> c_int;
 type OfThread = unsafe extern "C" fn(c_int);
 type GetTable = unsafe extern "C" fn() -> Table;
 /// `set_read_handler` ignores the last argument by the C calling convention.
-pub type SetHandler = unsafe extern "C" fn(Connection, usize, c_int) -> c_int;
+pub type SetHandler = unsafe extern "C" fn(&Connection, usize, c_int) -> c_int;
 
 /// The address of a `struct ConnectionType`, the functions of one kind of connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -221,78 +221,90 @@ impl Table {
     }
 }
 
-/// A `struct connection` that the server has not freed.
-#[derive(Clone, Copy)]
-#[repr(transparent)]
-pub struct Connection(*mut u8);
+/// A `struct connection`. A reference lives as long as the hook that has received it, or as the [`Client`] that has lent it.
+#[repr(C)]
+pub struct Connection(UnsafeCell<[u8; 0]>, PhantomData<*mut ()>);
 
 impl Connection {
-    fn field<T: Copy>(self, at: usize) -> T {
-        // SAFETY: the callers name fields of the layout, and the connection is alive.
-        unsafe { self.0.add(at).cast::<T>().read_volatile() }
+    /// # Safety
+    /// The connection has a `T` at this byte.
+    unsafe fn field<T: Copy>(&self, at: usize) -> T {
+        self.0.get().byte_add(at).cast::<T>().read_volatile()
     }
 
-    pub fn table(self) -> Table {
-        self.field(0)
+    /// One of the words that all kinds of connections have.
+    fn word(&self, at: usize) -> usize {
+        assert!(at < layout().size && at.is_multiple_of(size_of::<usize>()));
+        // SAFETY: the position was just checked.
+        unsafe { self.field(at) }
     }
 
-    pub fn fd(self) -> c_int {
-        self.field(layout().fd)
+    pub fn table(&self) -> Table {
+        Table(self.word(0))
     }
 
-    pub fn has_client(self) -> bool {
-        self.field::<usize>(layout().client) != 0
+    pub fn fd(&self) -> c_int {
+        // SAFETY: a field of the layout.
+        unsafe { self.field(layout().fd) }
+    }
+
+    pub fn has_client(&self) -> bool {
+        self.word(layout().client) != 0
     }
 
     /// The client whose commands the server reads from this connection. Other connections have other private data.
-    pub fn sender<'a>(self) -> Option<Client<'a>> {
-        let reads_commands = self.field::<usize>(layout().write_handler + 8) == layout().read_query;
+    ///
+    /// # Safety
+    /// The caller is the main thread.
+    pub unsafe fn sender(&self) -> Option<Client<'_>> {
+        let reads_commands = self.word(layout().write_handler + 8) == layout().read_query;
+        // The server's handler takes the private data for a client, which begins with its id.
         let client: *const u64 = self.field(layout().client);
-        // SAFETY: the server's handler takes the private data for a client, which begins with its id.
-        reads_commands.then(|| unsafe { Client::at(client.read(), client.cast()) }).flatten()
+        reads_commands.then(|| Client::at(client.read(), client.cast())).flatten()
     }
 
-    pub fn has_write_handler(self) -> bool {
-        self.field::<usize>(layout().write_handler) != 0
+    pub fn has_write_handler(&self) -> bool {
+        self.word(layout().write_handler) != 0
     }
 
-    fn has_read_handler(self) -> bool {
-        self.field::<usize>(layout().write_handler + 8) != 0
+    fn has_read_handler(&self) -> bool {
+        self.word(layout().write_handler + 8) != 0
     }
 
-    /// The `SSL` of a TLS connection, which follows the common fields and one of flags.
-    pub fn ssl(self) -> *mut c_void {
+    /// The `SSL`, which follows the common fields and one of flags.
+    ///
+    /// # Safety
+    /// This is a TLS connection.
+    pub unsafe fn ssl(&self) -> *mut c_void {
         self.field(layout().size + 8)
     }
 
     /// Makes a TLS connection forget that OpenSSL waits for the socket, for which the server would poll even without a
-    /// handler. No other thread may use the connection.
-    fn forget_tls_wishes(self) {
+    /// handler.
+    ///
+    /// # Safety
+    /// The connection is one of TCP, of a Unix socket or of TLS, and no other thread uses it.
+    unsafe fn forget_tls_wishes(&self) {
         /// `TLS_CONN_FLAG_READ_WANT_WRITE | TLS_CONN_FLAG_WRITE_WANT_READ`.
         const WISHES: c_int = 0b11;
         let layout = layout();
         if self.table() != layout.tcp && self.table() != layout.unix {
-            // SAFETY: the gate knows no other kind than TLS, whose flags follow the common fields.
-            unsafe { *self.0.add(layout.size).cast::<c_int>() &= !WISHES };
+            *self.0.get().byte_add(layout.size).cast::<c_int>() &= !WISHES;
         }
     }
 
     /// A connection that moves between two threads of Redis 8 has none. The next thread installs its handlers.
-    fn has_event_loop(self) -> bool {
-        layout().event_loop.is_none_or(|at| self.field::<usize>(at) != 0)
+    fn has_event_loop(&self) -> bool {
+        layout().event_loop.is_none_or(|at| self.word(at) != 0)
     }
 
     /// A write handler runs before the read handler, or a client that goes on sending could be pinned again first.
-    fn set_handler(self, slot: usize, handler: usize) {
+    ///
+    /// # Safety
+    /// `slot` has one of the two setters, and `handler` is 0 or the server's own. No other thread uses the connection.
+    unsafe fn set_handler(&self, slot: usize, handler: usize) {
         if self.has_event_loop() {
-            // SAFETY: one of the two setters, and null or one of the server's own handlers.
-            unsafe {
-                transmute::<usize, SetHandler>(self.table().get(slot))(
-                    self,
-                    handler,
-                    c_int::from(handler != 0),
-                )
-            };
+            transmute::<usize, SetHandler>(self.table().get(slot))(self, handler, c_int::from(handler != 0));
         }
     }
 }
@@ -313,6 +325,8 @@ pub fn sharing_pauses<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+thread_local!(static IS_LENT: Cell<bool> = const { Cell::new(false) });
+
 /// A connected client. Outside of `sys/` only a filter has one.
 #[derive(Clone, Copy)]
 pub struct Client<'a> {
@@ -326,14 +340,28 @@ impl<'a> Client<'a> {
         self.id
     }
 
-    /// The internal clients of scripts and modules are not found.
-    pub(in crate::redis::sys) fn find(id: u64) -> Option<Client<'a>> {
-        // SAFETY: the server has just named this client.
-        unsafe { Client::at(id, symbols::client(id)) }
+    /// Lends the client to `work`, unless it is gone. The internal clients of scripts and modules are not found.
+    pub(in crate::redis::sys) fn with<T>(id: u64, work: impl FnOnce(Client) -> T) -> Option<T> {
+        // SAFETY: the server has just named this client, and `before_free` lets it free none until `work` returns.
+        let client = unsafe { Client::at(id, symbols::client(id)) }?;
+        let outer = IS_LENT.replace(true);
+        let result = work(client);
+        IS_LENT.set(outer);
+        Some(result)
+    }
+
+    /// [`Client::with`] and [`Client::alone`] in one.
+    pub(in crate::redis::sys) fn with_alone<T>(id: u64, work: impl FnOnce(Client) -> T) -> Option<T> {
+        Client::with(id, |client| client.alone(|| work(client)))
+    }
+
+    /// To be called when the server is about to free a connected client.
+    pub(in crate::redis::sys) fn before_free() {
+        assert!(!IS_LENT.get(), "no client is freed while one is lent");
     }
 
     /// # Safety
-    /// `pointer` is null, or the connected client `id`.
+    /// `pointer` is null, or the client `id`, which stays connected for `'a`. The caller has the server's lock.
     pub(in crate::redis::sys) unsafe fn at(id: u64, pointer: *const c_void) -> Option<Client<'a>> {
         (!pointer.is_null()).then_some(Client { id, pointer: pointer.cast_mut(), life: PhantomData })
     }
@@ -342,12 +370,11 @@ impl<'a> Client<'a> {
         self.pointer
     }
 
-    pub(in crate::redis::sys) fn connection(self) -> Connection {
-        // SAFETY: a connected client has a connection.
-        let connection =
-            Connection(unsafe { self.pointer.cast::<*mut u8>().add(layout().connection).read() });
+    pub(in crate::redis::sys) fn connection(self) -> &'a Connection {
+        // SAFETY: a connected client has a connection, which the server frees with it.
+        let connection = unsafe { self.pointer.cast::<&Connection>().add(layout().connection).read() };
         assert!(
-            connection.field::<*mut c_void>(layout().client) == self.pointer,
+            connection.word(layout().client) == self.pointer.addr(),
             "a connection points back at its client"
         );
         connection
@@ -421,7 +448,8 @@ impl<'a> Client<'a> {
     /// Takes the socket out of the event loop.
     pub(in crate::redis::sys) fn park(self) {
         let (connection, slots) = (self.connection(), &layout().slots);
-        self.alone(|| {
+        // SAFETY: only the gate shuts a connection, and it knows no other kinds.
+        self.alone(|| unsafe {
             connection.forget_tls_wishes();
             [slots.set_read_handler, slots.set_write_handler].map(|slot| connection.set_handler(slot, 0))
         });
@@ -430,7 +458,8 @@ impl<'a> Client<'a> {
     /// Lets the server read from the client again, and write the output that has collected.
     pub(in crate::redis::sys) fn resume(self) {
         let (connection, layout) = (self.connection(), layout());
-        self.alone(|| {
+        // SAFETY: the server's own handler, and no thread uses the client.
+        self.alone(|| unsafe {
             if !connection.has_read_handler() {
                 connection.set_handler(layout.slots.set_read_handler, layout.read_query);
             }
@@ -443,23 +472,25 @@ impl<'a> Client<'a> {
         if self.thread().is_some() {
             return;
         }
-        self.alone(|| {
+        // SAFETY: no thread uses the client, and the server frees it only later if the write fails.
+        self.alone(|| unsafe {
             if !io_jobs::write_between_jobs(self) {
-                // SAFETY: the main thread, and a live client, which the server frees only later if the write fails.
-                unsafe { (layout().write)(self.pointer, c_int::from(self.connection().has_write_handler())) };
+                (layout().write)(self.pointer, c_int::from(self.connection().has_write_handler()));
             }
         });
     }
 
-    /// Makes the server write the client's output. To be called within [`Client::alone`].
-    pub(in crate::redis::sys) fn schedule_write(self) {
+    /// Makes the server write the client's output.
+    ///
+    /// # Safety
+    /// The caller is within [`Client::alone`].
+    pub(in crate::redis::sys) unsafe fn schedule_write(self) {
         match (self.has_replies(), self.thread()) {
             (false, _) => {}
             (true, Some(_)) => {
                 self.connection().set_handler(layout().slots.set_write_handler, layout().send_reply)
             }
-            // SAFETY: the client is alive, and belongs to the main thread.
-            (true, None) => unsafe { (layout().queue_write)(self.pointer) },
+            (true, None) => (layout().queue_write)(self.pointer),
         }
     }
 }

@@ -52,45 +52,38 @@ unsafe fn function<F: Copy>(library: Pointer, name: &CStr) -> Result<F, String> 
 }
 
 /// Finds OpenSSL, and verifies the layout of a TLS connection.
-pub fn prepare(connection: Connection) -> Result<(), String> {
-    // SAFETY: the signatures of OpenSSL. The library that has the table of TLS is loaded for good.
-    unsafe {
-        let mut object: libc::Dl_info = std::mem::zeroed();
-        let is_found = libc::dladdr(connection.table().0 as Pointer, &mut object) != 0;
-        // The server's own program cannot be opened, which gives null, the same as `RTLD_DEFAULT`.
-        let library = if is_found {
-            libc::dlopen(object.dli_fname, libc::RTLD_LAZY | libc::RTLD_NOLOAD)
-        } else {
-            libc::RTLD_DEFAULT
-        };
-        let get_fd: unsafe extern "C" fn(Pointer) -> c_int = function(library, c"SSL_get_fd")?;
-        if connection.ssl().is_null() || get_fd(connection.ssl()) != connection.fd() {
-            return Err("the TLS connections of this server differ from those that the module knows".into());
-        }
-        let new_method: unsafe extern "C" fn(c_int, *const c_char) -> usize =
-            function(library, c"BIO_meth_new")?;
-        let set_write: unsafe extern "C" fn(usize, Write) -> c_int =
-            function(library, c"BIO_meth_set_write")?;
-        let set_control: unsafe extern "C" fn(usize, Control) -> c_int =
-            function(library, c"BIO_meth_set_ctrl")?;
-        let found = OpenSsl {
-            get_wbio: function(library, c"SSL_get_wbio")?,
-            set_wbio: function(library, c"SSL_set0_wbio")?,
-            new: function(library, c"BIO_new")?,
-            method_type: function(library, c"BIO_method_type")?,
-            set_init: function(library, c"BIO_set_init")?,
-            set_data: function(library, c"BIO_set_data")?,
-            get_data: function(library, c"BIO_get_data")?,
-            set_flags: function(library, c"BIO_set_flags")?,
-            clear_flags: function(library, c"BIO_clear_flags")?,
-            method: new_method(TYPE, c"raft".as_ptr()),
-        };
-        if found.method == 0 || set_write(found.method, write) != 1 || set_control(found.method, control) != 1
-        {
-            return Err("OpenSSL has refused the module's BIO".into());
-        }
-        OPENSSL.get_or_init(|| found);
+pub unsafe fn prepare(connection: &Connection) -> Result<(), String> {
+    let mut object: libc::Dl_info = std::mem::zeroed();
+    let is_found = libc::dladdr(connection.table().0 as Pointer, &mut object) != 0;
+    // The server's own program cannot be opened, which gives null, the same as `RTLD_DEFAULT`.
+    let library = if is_found {
+        libc::dlopen(object.dli_fname, libc::RTLD_LAZY | libc::RTLD_NOLOAD)
+    } else {
+        libc::RTLD_DEFAULT
+    };
+    let get_fd: unsafe extern "C" fn(Pointer) -> c_int = function(library, c"SSL_get_fd")?;
+    if connection.ssl().is_null() || get_fd(connection.ssl()) != connection.fd() {
+        return Err("the TLS connections of this server differ from those that the module knows".into());
     }
+    let new_method: unsafe extern "C" fn(c_int, *const c_char) -> usize = function(library, c"BIO_meth_new")?;
+    let set_write: unsafe extern "C" fn(usize, Write) -> c_int = function(library, c"BIO_meth_set_write")?;
+    let set_control: unsafe extern "C" fn(usize, Control) -> c_int = function(library, c"BIO_meth_set_ctrl")?;
+    let found = OpenSsl {
+        get_wbio: function(library, c"SSL_get_wbio")?,
+        set_wbio: function(library, c"SSL_set0_wbio")?,
+        new: function(library, c"BIO_new")?,
+        method_type: function(library, c"BIO_method_type")?,
+        set_init: function(library, c"BIO_set_init")?,
+        set_data: function(library, c"BIO_set_data")?,
+        get_data: function(library, c"BIO_get_data")?,
+        set_flags: function(library, c"BIO_set_flags")?,
+        clear_flags: function(library, c"BIO_clear_flags")?,
+        method: new_method(TYPE, c"raft".as_ptr()),
+    };
+    if found.method == 0 || set_write(found.method, write) != 1 || set_control(found.method, control) != 1 {
+        return Err("OpenSSL has refused the module's BIO".into());
+    }
+    OPENSSL.get_or_init(|| found);
     Ok(())
 }
 
@@ -98,23 +91,20 @@ fn openssl() -> &'static OpenSsl {
     super::saved(&OPENSSL)
 }
 
-/// Makes the connection write through the gate. Returns `false` if there is no memory for that. The caller is the thread
-/// that is about to write.
-pub fn pass_through_gate(connection: Connection) -> bool {
+/// Makes the connection write through the gate. Returns `false` if there is no memory for that. The session is null once
+/// it is shut down, and otherwise takes over the BIO.
+pub unsafe fn pass_through_gate(connection: &Connection) -> bool {
     let (openssl, ssl) = (openssl(), connection.ssl());
-    // SAFETY: the session is alive, or null once it is shut down, and no other thread uses it. It takes over the BIO.
-    unsafe {
-        if ssl.is_null() || (openssl.method_type)((openssl.get_wbio)(ssl)) == TYPE {
-            return true;
-        }
-        let bio = (openssl.new)(openssl.method);
-        if !bio.is_null() {
-            (openssl.set_data)(bio, connection.fd() as usize);
-            (openssl.set_init)(bio, 1);
-            (openssl.set_wbio)(ssl, bio);
-        }
-        !bio.is_null()
+    if ssl.is_null() || (openssl.method_type)((openssl.get_wbio)(ssl)) == TYPE {
+        return true;
     }
+    let bio = (openssl.new)(openssl.method);
+    if !bio.is_null() {
+        (openssl.set_data)(bio, connection.fd() as usize);
+        (openssl.set_init)(bio, 1);
+        (openssl.set_wbio)(ssl, bio);
+    }
+    !bio.is_null()
 }
 
 /// The part of `vector` that the server may encrypt now: its first piece if that fills a record, or else one record.
