@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `symbols.rs` | `lookupClientByID`, `protectClient`, `unprotectClient`, `prepareClientToWrite`, `authRequired`, `unblockClientOnError`, `rdbSave`, `multiCommand`, `discardTransaction`, `initClientMultiState`, `watchForKey`, `trackingInvalidateKeysOnFlush` | |
 //! | `marks.rs` | `enterExecutionUnit`, `exitExecutionUnit`, `postExecutionUnitOperations`, `propagatePendingCommands`, `replicationFeedReplicas`, `replicationFeedSlaves`, `listCreate` | |
-//! | `placeholder.rs` | `addReplyDeferredLen`, `setDeferredReply`, `addReplyProto` | `listNode`, `clientReplyBlock` |
+//! | `placeholder.rs` | `addReplyDeferredLen`, `setDeferredReply`, `addReplyProto`, `dupClientReplyValue` | `listNode`, `clientReplyBlock` |
 //! | `io_jobs.rs` | of Valkey 9: `resetClientIOState`, `waitForClientIO`, `postWriteToClient`, `_writeToClient`, `createClient`, `freeClient` | the states of a client's jobs, and the length of its last write |
 //! | `thread_reads.rs` | of Valkey 9: `freePrefetchCommandsBatch`; of Redis 7: `loadServerConfigFromString` | |
 //! | `unparsed_input.rs` | of Valkey 9: `inMainThread`, `canParseCommand`, `queueClientForReprocessing` | |

@@ -14,17 +14,21 @@ use super::function;
 use crate::redis::sys::api::api;
 use crate::redis::sys::output::{with_client, Client, Pinned};
 use std::ffi::c_void;
+use std::mem::offset_of;
 use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 type Reserve = unsafe extern "C" fn(*const c_void) -> *mut Node;
 type Fill = unsafe extern "C" fn(*const c_void, *mut Node, *const u8, usize);
 type Append = unsafe extern "C" fn(*const c_void, *const u8, usize);
+type Duplicate = unsafe extern "C" fn(*const usize) -> *mut c_void;
 
 struct Functions {
     reserve: Reserve,
     fill: Fill,
     append: Append,
+    /// The `size` of a block that fills the allocation of a [`StandIn`].
+    size: usize,
 }
 
 static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
@@ -37,10 +41,34 @@ pub fn find() -> Result<(), String> {
             reserve: function::<Reserve>(c"addReplyDeferredLen")?,
             fill: function::<Fill>(c"setDeferredReply")?,
             append: function::<Append>(c"addReplyProto")?,
+            size: size_of_stand_in()?,
         }
     };
     FUNCTIONS.get_or_init(|| functions);
     Ok(())
+}
+
+/// Valkey 9.1 tells its allocator the length of a block that it frees: that of the header, and `size`. A wrong one puts the
+/// memory into the wrong bin. The header is the least by which the server's copy of a block is longer than its `size`.
+fn size_of_stand_in() -> Result<usize, String> {
+    // SAFETY: the function has this signature in all servers, and reads a header and `size` bytes. The copies are ours.
+    unsafe {
+        let duplicate = function::<Duplicate>(c"dupClientReplyValue")?;
+        let measure = |memory| {
+            let bytes = api!(RedisModule_MallocUsableSize)(memory);
+            api!(RedisModule_Free)(memory);
+            bytes
+        };
+        let excess = |size| {
+            let mut block = [0; 64];
+            block[0] = size;
+            measure(duplicate(block.as_ptr())) - size
+        };
+        let header =
+            (0..size_of::<StandIn>()).map(excess).min().filter(|it| *it <= offset_of!(StandIn, node));
+        let header = header.ok_or("the replies of this server differ from those that the module knows: use a version that docs/compatibility.md lists")?;
+        Ok(measure(api!(RedisModule_Alloc)(size_of::<StandIn>())) - header)
+    }
 }
 
 fn functions() -> &'static Functions {
@@ -63,21 +91,20 @@ pub fn append_reply(id: u64, reply: &[u8]) {
 struct Node {
     previous: *mut Node,
     next: *mut Node,
-    /// A `clientReplyBlock`. It has the length of a [`StandIn`] only if it begins with [`FULL`].
+    /// A `clientReplyBlock`. It may be shorter than a [`StandIn`].
     block: *mut StandIn,
 }
 
-/// A `clientReplyBlock` that the server neither adds to nor merges. The server frees it if it frees the client.
+/// A full `clientReplyBlock`, which the server neither adds to nor merges. The server frees it if it frees the client.
 #[repr(C)]
 struct StandIn {
     size_and_used: [usize; 2],
-    /// The further fields of any server, and the one byte.
-    zeros: [usize; 5],
+    /// The further fields of any server's header.
+    zeros: [usize; 4],
     node: *mut Node,
+    /// The bytes of a block may end before its last word does, and `node` must lie among them.
+    padding: usize,
 }
-
-/// No block of the server is so small, because its size is what the allocator has rounded the request up to.
-const FULL: [usize; 2] = [1, 1];
 
 /// Whether the byte at `address` belongs to the stand-in at `stand_in`.
 pub(in crate::redis::sys) fn has_byte(stand_in: usize, address: usize) -> bool {
@@ -90,11 +117,15 @@ pub fn write_up_to(id: u64, first: Option<&Placeholder>) {
     Client::with_alone(id, |_| with_client(id, |gate, client| gate.allow_writes(client, address)));
 }
 
+/// Gives `node` the block of the node before it. A stand-in differs from a reply of its length in that it points to its node.
+///
 /// # Safety
-/// Node and block are in the list of a client that no thread uses.
-unsafe fn set_block(node: *mut Node, block: *mut StandIn) {
+/// Both nodes are in the list of a client that no thread uses, and the earlier one has a block.
+unsafe fn take_previous_block(node: *mut Node) {
+    let previous = (*node).previous;
+    let block = (*previous).block;
     (*node).block = block;
-    if block.cast::<[usize; 2]>().read() == FULL {
+    if block.cast::<[usize; 2]>().read() == [functions().size; 2] && (*block).node == previous {
         (*block).node = node;
     }
 }
@@ -115,7 +146,12 @@ impl Placeholder {
             let (node, mut stand_in) = ((functions().reserve)(client.pointer()), null_mut::<StandIn>());
             if !node.is_null() {
                 stand_in = api!(RedisModule_Alloc)(size_of::<StandIn>()).cast();
-                stand_in.write(StandIn { size_and_used: FULL, zeros: [0; 5], node });
+                stand_in.write(StandIn {
+                    size_and_used: [functions().size; 2],
+                    zeros: [0; 4],
+                    node,
+                    padding: 0,
+                });
                 (*node).block = stand_in;
             }
             Placeholder { client: pinned, stand_in }
@@ -142,10 +178,10 @@ impl Placeholder {
             }
             let (place, mut node) = ((*self.stand_in).node, (*new.stand_in).node);
             while node != place {
-                set_block(node, (*(*node).previous).block);
+                take_previous_block(node);
                 node = (*node).previous;
             }
-            set_block(place, new.stand_in);
+            ((*place).block, (*new.stand_in).node) = (new.stand_in, place);
             Some(new)
         })?
     }
