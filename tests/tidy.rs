@@ -203,6 +203,21 @@ fn unsafe_stands_only_where_it_may() {
     }
 }
 
+/// Clippy asks this only of public functions.
+#[test]
+fn each_unsafe_function_says_what_its_caller_owes() {
+    for (path, text) in sources() {
+        let mut has_section = false;
+        for line in text.lines().map(str::trim) {
+            let is_unsafe =
+                ["unsafe fn ", "unsafe extern \"C\" fn "].iter().any(|it| code(line).contains(it));
+            assert!(has_section || !is_unsafe, "{path}: no `# Safety` section: {line}");
+            let is_heading = line.starts_with("///") || line.starts_with("#[");
+            has_section = line == "/// # Safety" || has_section && is_heading;
+        }
+    }
+}
+
 /// See `without_links` in `src/backup/directory.rs`.
 #[test]
 fn the_module_frees_no_memory_of_the_c_library() {

@@ -127,12 +127,16 @@ impl Blocked {
     }
 }
 
+/// # Safety
+/// The server calls this with the command of a client that [`Blocked::unblock`] has unblocked.
 unsafe extern "C" fn resume(ctx: *mut RedisModuleCtx, argv: Argv, argc: c_int) -> c_int {
     let woken = &*api!(RedisModule_GetBlockedClientPrivateData)(ctx).cast::<Woken>();
     woken.1.take().map(|then| Str::with_all(argv, argc, |words| then(Ctx::enter(ctx), words)));
     OK
 }
 
+/// # Safety
+/// The server calls this once, with its lock. `woken` comes from a `Box<Woken>`.
 unsafe extern "C" fn finish(_: *mut RedisModuleCtx, woken: *mut c_void) {
     lock::enter();
     let woken = Box::from_raw(woken.cast::<Woken>());
@@ -142,6 +146,9 @@ unsafe extern "C" fn finish(_: *mut RedisModuleCtx, woken: *mut c_void) {
 }
 
 /// The server wants a client that has left to be unblocked all the same.
+///
+/// # Safety
+/// The server calls this with its lock.
 unsafe extern "C" fn disconnected(_: *mut RedisModuleCtx, pointer: *mut RedisModuleBlockedClient) {
     lock::enter();
     let number = table().waits.get(&pointer).map(|(number, _)| *number);
@@ -161,11 +168,16 @@ pub trait WaitsForKeys {
 /// Blocks the calling client on `keys`. A timeout of 0 is none. Returns `false` if the server refuses.
 pub fn on_keys<W: WaitsForKeys + 'static>(ctx: &Ctx, keys: &[&Str], timeout_ms: i64, wait: W) -> bool {
     /// The callback keeps the wait alive, whatever it makes the server do.
+    ///
+    /// # Safety
+    /// `ctx` is that of a callback for a client that `on_keys` has blocked with a `W`.
     unsafe fn of<W>(ctx: *mut RedisModuleCtx) -> Rc<W> {
         let wait = api!(RedisModule_GetBlockedClientPrivateData)(ctx).cast::<W>();
         Rc::increment_strong_count(wait);
         Rc::from_raw(wait)
     }
+    /// # Safety
+    /// The server calls this for a client that `on_keys` has blocked with a `W`.
     unsafe extern "C" fn ready<W: WaitsForKeys>(ctx: *mut RedisModuleCtx, _: Argv, _: c_int) -> c_int {
         let key = Str::at(api!(RedisModule_GetBlockedClientReadyKey)(ctx));
         if of::<W>(ctx).ready(Ctx::enter(ctx), key) {
@@ -174,10 +186,14 @@ pub fn on_keys<W: WaitsForKeys + 'static>(ctx: &Ctx, keys: &[&Str], timeout_ms: 
             ERR
         }
     }
+    /// # Safety
+    /// The server calls this for a client that `on_keys` has blocked with a `W`.
     unsafe extern "C" fn timed_out<W: WaitsForKeys>(ctx: *mut RedisModuleCtx, _: Argv, _: c_int) -> c_int {
         of::<W>(ctx).timed_out(Ctx::enter(ctx));
         OK
     }
+    /// # Safety
+    /// The caller has the server's lock, and gives up the `Rc<W>` that `wait` comes from.
     unsafe extern "C" fn free<W>(_: *mut RedisModuleCtx, wait: *mut c_void) {
         lock::enter();
         drop(Rc::from_raw(wait.cast::<W>()));

@@ -146,6 +146,8 @@ impl Ctx {
     /// Authenticates the calling client as `name`. Returns `false` if that user does not exist or is disabled. `changed`
     /// is called when the client next changes its user, or disconnects.
     pub fn become_user<F: FnOnce() + 'static>(&self, name: &[u8], changed: F) -> bool {
+        /// # Safety
+        /// The server calls this once, with its lock. `changed` comes from a `Box<F>`.
         unsafe extern "C" fn call_back<F: FnOnce()>(_: u64, changed: *mut c_void) {
             lock::enter();
             Box::from_raw(changed.cast::<F>())();

@@ -5,6 +5,8 @@ use crate::redis::sys::api::{api, Ctx, Done, Str, OK};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use std::ffi::{c_int, CStr};
 
+/// # Safety
+/// The server calls this for a command that was registered with an `F`.
 unsafe extern "C" fn run<F: Fn(&Ctx, &[&Str]) -> Done + Stateless>(
     ctx: *mut RedisModuleCtx,
     argv: *mut *mut RedisModuleString,

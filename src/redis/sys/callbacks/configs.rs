@@ -120,6 +120,8 @@ pub fn load(ctx: &Ctx) -> bool {
     unsafe { api!(RedisModule_LoadConfigs)(ctx.pointer()) == OK }
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock.
 unsafe extern "C" fn get_number<C: Configs>(_: *const c_char, position: *mut c_void) -> c_longlong {
     lock::enter();
     match C::get(position as usize) {
@@ -130,10 +132,14 @@ unsafe extern "C" fn get_number<C: Configs>(_: *const c_char, position: *mut c_v
     }
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock.
 unsafe extern "C" fn get_int<C: Configs>(name: *const c_char, position: *mut c_void) -> c_int {
     get_number::<C>(name, position) as c_int
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock.
 unsafe extern "C" fn get_text<C: Configs>(_: *const c_char, position: *mut c_void) -> *mut RedisModuleString {
     /// The last string of each config: the server copies it, but never frees it.
     static GIVEN: Locked<RefCell<HashMap<usize, OwnedStr>>> = Locked::new();
@@ -144,6 +150,8 @@ unsafe extern "C" fn get_text<C: Configs>(_: *const c_char, position: *mut c_voi
     pointer
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
 unsafe extern "C" fn set_bool<C: Configs>(
     _: *const c_char,
     value: c_int,
@@ -154,6 +162,9 @@ unsafe extern "C" fn set_bool<C: Configs>(
 }
 
 /// The server has checked the range, which has no negative numbers.
+///
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
 unsafe extern "C" fn set_number<C: Configs>(
     _: *const c_char,
     value: c_longlong,
@@ -163,6 +174,8 @@ unsafe extern "C" fn set_number<C: Configs>(
     status(error, || C::set(position as usize, Value::Number(value as u64)))
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
 unsafe extern "C" fn set_choice<C: Configs>(
     _: *const c_char,
     value: c_int,
@@ -172,6 +185,8 @@ unsafe extern "C" fn set_choice<C: Configs>(
     status(error, || C::set(position as usize, Value::Choice(value as usize)))
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
 unsafe extern "C" fn set_text<C: Configs>(
     _: *const c_char,
     value: *mut RedisModuleString,
@@ -183,11 +198,16 @@ unsafe extern "C" fn set_text<C: Configs>(
     })
 }
 
+/// # Safety
+/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
 unsafe extern "C" fn apply<C: Configs>(_: *mut RedisModuleCtx, _: *mut c_void, error: Error) -> c_int {
     status(error, C::apply)
 }
 
 /// Hands the reason of a refusal to the server, which shows and frees it. `error` is null when it restores old values.
+///
+/// # Safety
+/// The caller has the server's lock. `error` is null or writable.
 unsafe fn status(error: Error, work: impl FnOnce() -> Result<(), String>) -> c_int {
     lock::enter();
     let Err(reason) = work() else { return OK };

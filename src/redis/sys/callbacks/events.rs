@@ -48,6 +48,8 @@ pub fn subscribe<F: Fn(&Ctx, Event) + Stateless>(ctx: &Ctx, _: F) -> Result<(), 
     registered(EVENTS.into_iter().all(subscribe))
 }
 
+/// # Safety
+/// The server calls this for a subscription that was made with an `F`. `data` is that of the event.
 unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
     ctx: *mut RedisModuleCtx,
     event: RedisModuleEvent,
@@ -88,6 +90,8 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
 
 /// Calls the closure whenever `fd` is readable. The descriptor should stay open for good.
 pub fn on_readable<F: Fn() + Stateless>(fd: RawFd, _: F) -> Result<(), String> {
+    /// # Safety
+    /// The server calls this as the enclosing function has registered it.
     unsafe extern "C" fn call_back<F: Fn() + Stateless>(_: c_int, _: *mut c_void, _: c_int) {
         lock::enter();
         conjure::<F>()();
@@ -111,6 +115,8 @@ pub fn on_info<F: Fn() -> Fields + Stateless, C: Fn() -> Fields + Stateless>(
     _: F,
     _: C,
 ) -> Result<(), String> {
+    /// # Safety
+    /// The server calls this as the enclosing function has registered it.
     unsafe extern "C" fn call_back<F: Fn() -> Fields + Stateless, C: Fn() -> Fields + Stateless>(
         ctx: *mut RedisModuleInfoCtx,
         crashes: c_int,

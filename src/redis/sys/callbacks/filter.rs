@@ -13,6 +13,8 @@ pub struct Filtered<'a>(*mut RedisModuleCommandFilterCtx, PhantomData<&'a ()>);
 
 /// Filters run in the order of their registration. Unless `sees_own`, this one sees nothing while the module calls the server.
 pub fn register<F: Fn(&mut Filtered) + Stateless>(ctx: &Ctx, sees_own: bool, _: F) -> Result<(), String> {
+    /// # Safety
+    /// The server calls this for a filter that was registered with an `F`.
     unsafe extern "C" fn call_back<F: Fn(&mut Filtered) + Stateless>(
         command: *mut RedisModuleCommandFilterCtx,
     ) {

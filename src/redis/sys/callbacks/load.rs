@@ -11,6 +11,8 @@ const MODULE_VERSION: c_int = 1;
 /// Makes `$load` the function that loads the module. It gets the module's arguments.
 macro_rules! export {
     ($load:path) => {
+        /// # Safety
+        /// The server calls this when it loads the module.
         #[allow(unsafe_code)]
         #[no_mangle]
         unsafe extern "C" fn RedisModule_OnLoad(

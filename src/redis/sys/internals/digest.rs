@@ -131,6 +131,8 @@ fn is_withheld(kind: isize) -> bool {
     !(raw::REDISMODULE_KEYTYPE_STRING..=raw::REDISMODULE_KEYTYPE_STREAM).contains(&kind)
 }
 
+/// # Safety
+/// `RedisModule_Scan` calls this. `scan` points to a [`Scan`] that nothing else uses meanwhile.
 unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModuleKey, scan: *mut c_void) {
     let scan = &mut *scan.cast::<Scan>();
     let Some(open) = key.cast::<OpenKey>().as_ref().filter(|open| open.ctx == ctx && open.name == name)

@@ -46,6 +46,8 @@ fn find(ctx: &Ctx, says_master: Box<dyn Fn() -> bool>) -> Result<Found, String> 
     }
 }
 
+/// # Safety
+/// `host` is an aligned word of `server`, and the caller has the server's lock. `work` does not change that word.
 unsafe fn without<T>(host: *mut usize, work: impl FnOnce() -> T) -> T {
     let pointer = host.replace(0);
     let result = work();
@@ -53,6 +55,8 @@ unsafe fn without<T>(host: *mut usize, work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// # Safety
+/// The server calls this in place of its `HELLO`.
 unsafe extern "C" fn hello(client: *mut usize) {
     let Found { host, own, says_master } =
         FOUND.get().and_then(Option::as_ref).expect("set when it is wrapped");

@@ -108,6 +108,9 @@ pub fn has_unseen_input(id: u64) -> bool {
 
 /// Writes some of the output of a client whose last job the main thread has not finished, for which `writeToClient` does
 /// nothing. Returns `false` if the client has no such job.
+///
+/// # Safety
+/// The caller is within [`Client::alone`], so that the last write is settled.
 pub(in crate::redis::sys) unsafe fn write_between_jobs(client: Client) -> bool {
     let has_job = |jobs: &&Jobs| !is_idle(client, jobs.read_state) || !is_idle(client, jobs.write_state);
     let Some(jobs) = JOBS.get().filter(has_job) else { return false };

@@ -65,6 +65,8 @@ fn with_expiry(work: impl FnOnce()) -> Result<(), String> {
     Ok(())
 }
 
+/// # Safety
+/// The server calls this for a keyspace event, with its lock.
 unsafe extern "C" fn on_miss(
     ctx: *mut RedisModuleCtx,
     _: c_int,

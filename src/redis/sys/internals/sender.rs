@@ -58,7 +58,7 @@ pub fn are_shown() -> bool {
 /// which on Valkey may share the id of a connected one. Unless [`are_shown`], their commands may pass for a client's.
 ///
 /// # Safety
-/// `command` is the context of the running filter.
+/// `command` is the context of the running filter, and `'a` ends with that.
 #[inline]
 pub(in crate::redis::sys) unsafe fn connected<'a>(
     command: *mut raw::RedisModuleCommandFilterCtx,
@@ -111,6 +111,8 @@ pub(in crate::redis::sys) unsafe fn check(command: *mut raw::RedisModuleCommandF
     });
 }
 
+/// # Safety
+/// `command` is the context of the running filter, on Redis 7.2 or newer or on Valkey.
 unsafe fn shown(command: *mut raw::RedisModuleCommandFilterCtx) -> *const c_void {
     // SAFETY: since Redis 7.2 the context is that large, and it is alive.
     unsafe { command.cast::<*const c_void>().add(CLIENT_WORD).read() }

@@ -202,6 +202,8 @@ impl<'c> Databases<'c> {
     }
 
     pub fn scan(&self, database: u32, position: u64, names: &mut Vec<Vec<u8>>) -> u64 {
+        /// # Safety
+        /// `RedisModule_Scan` calls this. `names` comes from a `&mut Vec<Vec<u8>>`.
         unsafe extern "C" fn on_key(
             _: *mut raw::RedisModuleCtx,
             name: Text,
@@ -332,7 +334,7 @@ unsafe fn encoding(object: Text) -> u8 {
 /// Adds a string that the server has made for the module, and frees it.
 ///
 /// # Safety
-/// The string is not encoded as a number.
+/// The string is not encoded as a number, and the caller gives up its reference.
 unsafe fn consume(string: Text, hasher: &mut Hasher) {
     hasher.add(Str::at(string).bytes());
     api!(RedisModule_FreeString)(null_mut(), string);
@@ -439,6 +441,8 @@ impl Open<'_> {
     }
 
     pub fn scan(&self, position: u64, names: &mut Vec<Vec<u8>>) -> u64 {
+        /// # Safety
+        /// `RedisModule_ScanKey` calls this. `names` comes from a `&mut Vec<Vec<u8>>`.
         unsafe extern "C" fn on_member(_: *mut raw::RedisModuleKey, name: Text, _: Text, names: Pointer) {
             let mut number = 0;
             let is_number =
@@ -474,7 +478,7 @@ impl Open<'_> {
     }
 
     /// # Safety
-    /// The value is a hash.
+    /// The value is a hash, and `name` is a string of the server.
     unsafe fn field(&self, name: Sds, hasher: &mut Hasher) -> bool {
         let (mut start, mut length, mut number, mut at_ms) = (std::ptr::null(), 0, 0, -1);
         let (Functions { field, field_in_table, .. }, hash) = (self.functions, self.value());

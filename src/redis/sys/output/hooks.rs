@@ -91,6 +91,9 @@ fn would_block() -> c_int {
 }
 
 /// Returns the result of a write. `pass` makes it with the server's own function, if the gate allows that.
+///
+/// # Safety
+/// The connection is of this `KIND`, and no other thread uses it.
 unsafe fn intercept<'b, const KIND: usize>(
     connection: &Connection,
     pieces: impl Iterator<Item = &'b [u8]> + Clone,
@@ -130,6 +133,8 @@ unsafe fn intercept<'b, const KIND: usize>(
     result
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `length` bytes are readable.
 unsafe extern "C" fn write<const KIND: usize>(
     connection: &Connection,
     bytes: *const c_void,
@@ -157,6 +162,8 @@ fn before_placeholder<'v>(connection: &Connection, vector: &'v [libc::iovec]) ->
     })
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `count` pieces are readable.
 unsafe extern "C" fn writev<const KIND: usize>(
     connection: &Connection,
     vector: *const libc::iovec,
@@ -170,6 +177,8 @@ unsafe extern "C" fn writev<const KIND: usize>(
     })
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `length` bytes are writable.
 unsafe extern "C" fn read<const KIND: usize>(
     connection: &Connection,
     buffer: *const c_void,
@@ -186,6 +195,9 @@ unsafe extern "C" fn read<const KIND: usize>(
 }
 
 /// The socket of a shut connection has room, so a handler would be called in a busy loop.
+///
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `handler` is 0 or its own.
 unsafe extern "C" fn set_write_handler<const KIND: usize>(
     connection: &Connection,
     handler: usize,
@@ -196,6 +208,9 @@ unsafe extern "C" fn set_write_handler<const KIND: usize>(
 }
 
 /// TLS ends its `shutdown` and `close` with those of TCP.
+///
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection.
 unsafe extern "C" fn shutdown<const KIND: usize>(connection: &Connection) {
     let keeps = with_gate(|gate| {
         gate.closing(connection.fd());
@@ -206,6 +221,9 @@ unsafe extern "C" fn shutdown<const KIND: usize>(connection: &Connection) {
     }
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. It does not use the connection
+/// afterwards.
 unsafe extern "C" fn close<const KIND: usize>(connection: &Connection) {
     if guests::lets_in(connection) {
         return;

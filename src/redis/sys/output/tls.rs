@@ -52,6 +52,9 @@ unsafe fn function<F: Copy>(library: Pointer, name: &CStr) -> Result<F, String> 
 }
 
 /// Finds OpenSSL, and verifies the layout of a TLS connection.
+///
+/// # Safety
+/// This is a TLS connection. The library that has its table is never unloaded.
 pub unsafe fn prepare(connection: &Connection) -> Result<(), String> {
     let mut object: libc::Dl_info = std::mem::zeroed();
     let is_found = libc::dladdr(connection.table().0 as Pointer, &mut object) != 0;
@@ -93,6 +96,9 @@ fn openssl() -> &'static OpenSsl {
 
 /// Makes the connection write through the gate. Returns `false` if there is no memory for that. The session is null once
 /// it is shut down, and otherwise takes over the BIO.
+///
+/// # Safety
+/// This is a TLS connection, and no other thread uses it.
 pub unsafe fn pass_through_gate(connection: &Connection) -> bool {
     let (openssl, ssl) = (openssl(), connection.ssl());
     if ssl.is_null() || (openssl.method_type)((openssl.get_wbio)(ssl)) == TYPE {
@@ -125,6 +131,8 @@ pub fn first_record(vector: &[libc::iovec]) -> Cow<'_, [libc::iovec]> {
     vector.iter().map_while(fit).collect()
 }
 
+/// # Safety
+/// OpenSSL calls this for a BIO of [`pass_through_gate`]. `length` bytes are readable.
 unsafe extern "C" fn write(bio: Pointer, bytes: *const u8, length: c_int) -> c_int {
     let (openssl, piece) = (openssl(), std::slice::from_raw_parts(bytes, length as usize));
     let fd = (openssl.get_data)(bio) as c_int;
@@ -143,6 +151,6 @@ unsafe extern "C" fn write(bio: Pointer, bytes: *const u8, length: c_int) -> c_i
     written
 }
 
-unsafe extern "C" fn control(_: Pointer, command: c_int, _: c_long, _: Pointer) -> c_long {
+extern "C" fn control(_: Pointer, command: c_int, _: c_long, _: Pointer) -> c_long {
     c_long::from(command == FLUSH)
 }

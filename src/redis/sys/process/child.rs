@@ -38,6 +38,9 @@ static NULL: AtomicI32 = AtomicI32::new(-1);
 ///
 /// Each descriptor is replaced by `/dev/null` instead of closed. Otherwise the dump could get its number while other
 /// code still uses that number as a socket.
+///
+/// # Safety
+/// The caller is a child that was just forked, in which nothing needs these descriptors.
 unsafe extern "C" fn let_go() {
     let null = NULL.load(Ordering::Relaxed);
     open_files::each(|open| {

@@ -71,6 +71,8 @@ pub fn install() {
     }
 }
 
+/// # Safety
+/// The kernel calls this as a handler with `SA_SIGINFO`.
 unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     // The running command is not the cause of a signal that another process has sent.
     if info.as_ref().is_some_and(|info| info.si_code <= 0 && info.si_pid() != libc::getpid()) {
@@ -144,6 +146,8 @@ fn stop_threads() {
     wait(STOP_MS, || STANDING.load(Ordering::SeqCst) >= told);
 }
 
+/// # Safety
+/// The process is about to end: the thread keeps its locks for ever.
 unsafe extern "C" fn stand(_: c_int) {
     STANDING.fetch_add(1, Ordering::SeqCst);
     loop {

@@ -92,6 +92,9 @@ pub fn forget() {
 }
 
 /// Only atomics, `getpid` and `write`: all allowed in a signal handler.
+///
+/// # Safety
+/// The kernel calls this as a handler with `SA_SIGINFO`.
 unsafe extern "C" fn on_signal(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     let Some(installed) = INSTALLED.get() else { return };
     // A forked child shares the descriptor, and must not shut its parent down.
@@ -109,6 +112,9 @@ unsafe extern "C" fn on_signal(signal: c_int, info: *mut libc::siginfo_t, contex
 }
 
 /// Calls a signal handler with the signature that its `sigaction` flags imply.
+///
+/// # Safety
+/// `handler` is a function that was installed with `flags`. The other arguments are those of the running handler.
 pub(super) unsafe fn call(
     handler: usize,
     flags: c_int,

@@ -63,10 +63,14 @@ pub(super) fn database_of_event(ctx: &Ctx, lasting: &Ctx) -> i32 {
     }
 }
 
+/// # Safety
+/// The server is Valkey 8.1 or newer, whose contexts have their client at [`CLIENT_WORD`].
 unsafe fn client_of(ctx: &Ctx) -> *mut usize {
     ctx.pointer().cast::<*mut usize>().add(CLIENT_WORD).read()
 }
 
+/// # Safety
+/// The server calls this in place of the command at position `COMMAND` of [`Found::commands`].
 unsafe extern "C" fn keeping_database<const COMMAND: usize>(client: *mut usize) {
     let Found { database_word, commands } = FOUND.get().expect("set before the commands are wrapped");
     let selected = client.add(*database_word).read();

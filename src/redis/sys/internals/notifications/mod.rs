@@ -204,6 +204,8 @@ impl Screen {
     }
 }
 
+/// # Safety
+/// The server calls this for a keyspace event, with its lock.
 unsafe extern "C" fn on_event(
     ctx: *mut RedisModuleCtx,
     class: c_int,
@@ -219,6 +221,8 @@ unsafe extern "C" fn on_event(
     OK
 }
 
+/// # Safety
+/// The server calls this for a keyspace event, with its lock.
 unsafe extern "C" fn on_observed(
     ctx: *mut RedisModuleCtx,
     _: c_int,
@@ -230,7 +234,10 @@ unsafe extern "C" fn on_observed(
     OK
 }
 
-/// Enters a callback with these arguments. The result must not outlive it.
+/// Enters a callback with these arguments.
+///
+/// # Safety
+/// These are the arguments of the running callback for a keyspace event, and `'n` ends with it.
 unsafe fn notification<'n>(
     ctx: *mut RedisModuleCtx,
     event: *const c_char,
