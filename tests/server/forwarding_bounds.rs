@@ -115,6 +115,23 @@ fn the_output_limit_disconnects_a_client_that_does_not_read() {
     assert_small(&gateway);
 }
 
+/// Long replies get placeholders of their own, for which the later blocks of the output move. The gateway's own replies
+/// end in a short block here, which is as full as a stand-in. Under `scripts/sanitize.sh` such a block has any length.
+#[test]
+fn short_blocks_of_replies_are_not_taken_for_placeholders() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(|setup| setup);
+    let long = stored(&cluster, 20_000);
+    for length in 1..=64 {
+        let text = "x".repeat((16 << 10) + length - "$16384\r\n\r\n".len());
+        let ping = [encode(&["PING", &text]), format!("${}\r\n{text}\r\n", text.len()).into()];
+        // This makes the server's buffer for input so long that it reads the rest at once.
+        let wide = [encode(&["EXISTS", &text, &text, &text, &text, &text]), b":0\r\n".into()];
+        let parts = [&wide, &long, &long, &long, &ping, &long];
+        pipeline(&gateway, 1, &[0, 1].map(|side| parts.map(|pair| &pair[side][..]).concat()), 2);
+    }
+}
+
 #[test]
 fn an_idle_gateway_gives_its_connections_back() {
     let _serial = serial(seconds(180));
