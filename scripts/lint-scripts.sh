@@ -22,7 +22,8 @@ workflows="$PWD/target/lint/workflows"
 "$workflows/bin/actionlint" .github/workflows/*.yml
 
 shellcheck --exclude SC1091,SC2034 .ci/run scripts/{apps,bootstrap,demo,dependencies,figures,from-conda,large,lint-scripts}.sh \
-    scripts/{manual,matrix,oldest-rust,put-figures,redis-suite,release,rustc-wrapper,test,upgrade}.sh packaging/entrypoint.sh
+    scripts/{manual,matrix,oldest-rust,put-figures,redis-suite,release,rustc-wrapper,sanitize,test,upgrade}.sh \
+    tests/sanitizer/rustc.sh packaging/entrypoint.sh
 ruff check --quiet --no-cache scripts examples/pytest
 mypy --strict --follow-imports=silent --cache-dir=/dev/null --no-error-summary scripts/*.py
 PYTHONPATH="$tcl" "$tcl/bin/tclint" --style-line-length 130 tests/suite

@@ -95,6 +95,22 @@ server_of() {
     esac
 }
 
+# fetch_source KIND VERSION DIRECTORY: of redis or valkey, unless it is there. Debian has its own versions, and GitHub all.
+fetch_source() {
+    local debian="http://deb.debian.org/debian/pool/main/${1:0:1}/$1/$1_$2.orig.tar.gz"
+    local github="https://github.com/${1/valkey/valkey-io}/$1/archive/refs/tags/$2.tar.gz" address
+    [ ! -e "$3/runtest" ] || return 0
+    mkdir -p "$3"
+    for address in "$debian" "$github"; do
+        if curl --fail --silent --location --max-time 120 "$address" | tar -xz -C "$3" --strip-components 1 2>/dev/null; then
+            return
+        fi
+    done
+    rm -r "$3"
+    echo "cannot fetch the source of $1 $2" >&2
+    return 1
+}
+
 # Prepares this shell for server tests. They mostly wait, and a thousand clients need as many descriptors.
 make_room_for_tests() {
     export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"

@@ -26,20 +26,6 @@ fail() {
     exit 1
 }
 
-# Debian has the source of its own versions, and GitHub that of all.
-fetch_source() {
-    local debian="http://deb.debian.org/debian/pool/main/${kind:0:1}/$kind/${kind}_$version.orig.tar.gz"
-    local github="https://github.com/${kind/valkey/valkey-io}/$kind/archive/refs/tags/$version.tar.gz"
-    mkdir -p "$home/source"
-    for address in "$debian" "$github"; do
-        if curl --fail --silent --location --max-time 120 "$address" | tar -xz -C "$home/source" --strip-components 1 2>/dev/null; then
-            return
-        fi
-    done
-    rm -r "$home/source"
-    fail "cannot fetch the source of $kind $version: name a directory with it by SOURCE"
-}
-
 pids=()
 stop_servers() {
     for pid in ${pids[@]+"${pids[@]}"}; do
@@ -129,7 +115,7 @@ differences() {
 }
 
 source="${SOURCE:-$home/source}"
-[ -n "${SOURCE:-}" ] || [ -e "$source/runtest" ] || fetch_source
+[ -n "${SOURCE:-}" ] || fetch_source "$kind" "$version" "$source" || fail "name a directory with it by SOURCE"
 units=("$@")
 if [ "${#units[@]}" -eq 0 ]; then
     mapfile -t units < <(cd "$source/tests" && printf '%s\n' unit/*.tcl unit/type/*.tcl | sed 's/\.tcl$//')

@@ -21,6 +21,7 @@ for server in installed $(scripts/servers.sh --list); do
     [ "$server" = redis-8.8 ] || steps+=("matrix-$server") # the suite runs on that one
 done
 steps+=(mutants-unit mutants-server mutants-seeds seeds properties chaos-redis-8.8 chaos-valkey-9.1 fuzz)
+steps+=(sanitizer-redis sanitizer-valkey)
 steps+=(apps clients client-suites redis-suite monitoring artefacts packages sources arm64 kubernetes benchmark large)
 
 fresh_number() {
@@ -89,6 +90,7 @@ run_step() {
         PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test stored --test groups
         ;;
     chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --keep-going --first "$first" ;;
+    sanitizer-*) scripts/sanitize.sh "${1#sanitizer-}" ;;
     fuzz) scripts/fuzz.sh --seconds 300 ;;
     apps) on redis-8.8 scripts/apps.sh ;;
     clients) on redis-8.8 scripts/clients.sh ;;
@@ -121,10 +123,10 @@ steps_like() {
 steps_affected_by() {
     case "$1" in
     packaging/chart/* | packaging/kubernetes*) echo "kubernetes" ;;
-    packaging/raft*.conf) echo "packages arm64 kubernetes upgrades matrix-* chaos-* mutants-server" ;;
+    packaging/raft*.conf) echo "packages arm64 kubernetes upgrades matrix-* chaos-* sanitizer-* mutants-server" ;;
     packaging/* | examples/compose/* | scripts/*) echo "packages sources arm64 kubernetes" ;;
     monitoring/*) echo "monitoring kubernetes" ;;
-    sandbox/*) echo "packages sources arm64 long oldest-rust matrix-*" ;;
+    sandbox/*) echo "packages sources arm64 long oldest-rust matrix-* sanitizer-*" ;;
     *) echo "*" ;;
     esac
 }
