@@ -115,6 +115,44 @@ fn the_output_limit_disconnects_a_client_that_does_not_read() {
     assert_small(&gateway);
 }
 
+/// A client that meets the limit again while it is freed makes the server free a node of its queue twice. The server looks
+/// at the limit when a placeholder behind a full block is filled. So a reply and the header of its block make 128 KiB.
+#[test]
+fn a_client_meets_the_output_limit_only_once() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) =
+        start(|setup| setup.server_arguments("--client-output-buffer-limit normal 4mb 0 0"));
+    let closed = || gateway.log_text().matches("overcoming of output buffer limits").count();
+    for (before, header) in [16, 24, 32].into_iter().enumerate() {
+        let value = "x".repeat((128 << 10) - header - "$131072\r\n\r\n".len());
+        assert!(cluster.connect(0).call(&["SET", "k", &value]).unwrap().is_ok());
+        let mut stream = connect(&gateway);
+        stream.write_all(&encode(&["GET", "k"]).repeat(500)).unwrap();
+        wait_for("the limit", PATIENCE, || closed() > before);
+        assert_eq!(gateway.connect().run("EXISTS k").integer(), 1);
+        assert_eq!(closed(), before + 1);
+    }
+}
+
+/// Valkey 9.1 frees the stand-in of a placeholder by the size that it names, and subtracts that from `used_memory`.
+#[test]
+fn killed_clients_give_the_memory_of_their_placeholders_back() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, gateway) = start(|setup| setup);
+    let mut admin = gateway.connect();
+    assert_eq!(admin.run("EXISTS k").integer(), 0);
+    cluster.server(0).pause();
+    let used = [(); 31].map(|()| {
+        let mut stream = connect(&gateway);
+        stream.write_all(&b"GET k\r\nPING\r\n".repeat(1000)).unwrap();
+        wait_for("the placeholders", PATIENCE, || admin.run("CLIENT LIST").text().contains(" oll=2000 "));
+        assert!(admin.run("CLIENT KILL TYPE normal").integer() > 0);
+        cluster::parse_info(&admin.run("INFO memory").text())["used_memory"].parse::<i64>().unwrap()
+    });
+    let growths = used.windows(2).filter(|pair| pair[1] - pair[0] >= 8 * 1000).count();
+    assert!(growths < used.len() / 2, "{used:?}");
+}
+
 /// Long replies get placeholders of their own, for which the later blocks of the output move. The gateway's own replies
 /// end in a short block here, which is as full as a stand-in. Under `scripts/sanitize.sh` such a block has any length.
 #[test]

@@ -62,6 +62,7 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
         (raw::REDISMODULE_EVENT_EVENTLOOP, _) => {
             lock::enter();
             sender::look_again();
+            Client::begin_turn();
             tell(Event::AfterSleep);
         }
         (raw::REDISMODULE_EVENT_CRON_LOOP, _) => tell(Event::Cron),
@@ -69,8 +70,10 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
             tell(Event::Connected((*data.cast::<raw::RedisModuleClientInfo>()).id))
         }
         (raw::REDISMODULE_EVENT_CLIENT_CHANGE, raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_DISCONNECTED) => {
-            Client::before_free();
-            tell(Event::Disconnected((*data.cast::<raw::RedisModuleClientInfo>()).id));
+            let id = (*data.cast::<raw::RedisModuleClientInfo>()).id;
+            lock::enter();
+            Client::before_free(id);
+            tell(Event::Disconnected(id));
             sender::look_again();
         }
         (raw::REDISMODULE_EVENT_MODULE_CHANGE, _) => tell(Event::ModulesChanged),

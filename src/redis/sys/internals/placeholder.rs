@@ -79,7 +79,7 @@ fn functions() -> &'static Functions {
 pub fn append_reply(id: u64, reply: &[u8]) {
     if !reply.is_empty() {
         // SAFETY: the server's main thread, a live client, and bytes that the server copies.
-        Client::with_alone(id, |client| unsafe {
+        Client::reply_to(id, |client| unsafe {
             (functions().append)(client.pointer(), reply.as_ptr(), reply.len());
             client.schedule_write();
         });
@@ -186,11 +186,12 @@ impl Placeholder {
         })?
     }
 
+    /// A client that is leaving keeps the stand-in. The server writes no more to it, and frees both.
     pub fn fill(self, reply: &[u8]) {
         let id = self.client.id();
         // SAFETY: the stand-in is null or still in the list of this client.
         Client::with_alone(id, |client| unsafe {
-            if self.takes_reply() {
+            if self.takes_reply() && !client.is_leaving() {
                 let node = (*self.stand_in).node;
                 api!(RedisModule_Free)(std::mem::replace(&mut (*node).block, null_mut()).cast());
                 (functions().fill)(client.pointer(), node, reply.as_ptr(), reply.len());

@@ -70,7 +70,7 @@ pub fn remember(client: u64, key: &[u8]) {
 pub fn invalidate(id: u64, key: &[u8]) {
     if api::is_tracking(id) {
         // SAFETY: a live client with the state of tracking, and bytes that the server copies.
-        Client::with_alone(id, |client| unsafe {
+        Client::reply_to(id, |client| unsafe {
             (symbols().send)(client.pointer(), key.as_ptr(), key.len(), 0)
         });
     }

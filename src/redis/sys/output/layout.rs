@@ -9,8 +9,9 @@
 //! [`Client::connection`] verifies the layout on each connection before the gate relies on it.
 
 use crate::model::version::{Kind, Server};
+use crate::redis::sys::api::Locked;
 use crate::redis::sys::internals::{function, io_jobs, symbol, symbols};
-use std::cell::{Cell, RefCell, UnsafeCell};
+use std::cell::{Cell, RefCell, RefMut, UnsafeCell};
 use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
@@ -325,6 +326,12 @@ pub fn sharing_pauses<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// The clients that the server has begun to free. It may have finished with some.
+fn leaving() -> RefMut<'static, Vec<u64>> {
+    static LEAVING: Locked<RefCell<Vec<u64>>> = Locked::new();
+    LEAVING.get_or_init(RefCell::default).borrow_mut()
+}
+
 thread_local!(static IS_LENT: Cell<bool> = const { Cell::new(false) });
 
 /// A connected client. Outside of `sys/` only a filter has one.
@@ -355,9 +362,27 @@ impl<'a> Client<'a> {
         Client::with(id, |client| client.alone(|| work(client)))
     }
 
+    /// As [`Client::with_alone`], for `work` that adds a reply. A client that [`Client::is_leaving`] gets none.
+    pub(in crate::redis::sys) fn reply_to(id: u64, work: impl FnOnce(Client)) {
+        Client::with_alone(id, |client| (!client.is_leaving()).then(|| work(client)));
+    }
+
     /// To be called when the server is about to free a connected client.
-    pub(in crate::redis::sys) fn before_free() {
+    pub(in crate::redis::sys) fn before_free(id: u64) {
         assert!(!IS_LENT.get(), "no client is freed while one is lent");
+        leaving().retain(|other| symbols::is_connected(*other));
+        leaving().push(id);
+    }
+
+    /// No client is being freed between two turns. That of a master may come back with its id, and no event tells of it.
+    pub(in crate::redis::sys) fn begin_turn() {
+        leaving().clear();
+    }
+
+    /// Whether the server is freeing the client. Nothing may then put it into the server's queue of clients to free, as a
+    /// failed write or a reply beyond the output limit would: the server would free its node of that queue twice.
+    pub(in crate::redis::sys) fn is_leaving(self) -> bool {
+        leaving().contains(&self.id)
     }
 
     /// # Safety
@@ -394,8 +419,10 @@ impl<'a> Client<'a> {
 
     /// Makes the server free the client at the end of the turn, and execute none of its further commands.
     pub(in crate::redis::sys) fn free_later(self) {
-        // SAFETY: the client is alive.
-        unsafe { (layout().free_later)(self.pointer) };
+        if !self.is_leaving() {
+            // SAFETY: the client is alive.
+            unsafe { (layout().free_later)(self.pointer) };
+        }
     }
 
     /// The I/O thread of Redis 8 that has the client now. Its number is the second byte after the connection.
@@ -469,7 +496,7 @@ impl<'a> Client<'a> {
 
     /// Writes some of the client's output now, unless the client belongs to a thread of Redis 8.
     pub(super) fn flush(self) {
-        if self.thread().is_some() {
+        if self.thread().is_some() || self.is_leaving() {
             return;
         }
         // SAFETY: no thread uses the client, and the server frees it only later if the write fails.
