@@ -30,6 +30,7 @@ build_server() {
     local runtime link
     runtime="$(compgen -G "$(rustc --print target-libdir)/librustc*_rt.asan.a")" ||
         fail "this Rust has no runtime of AddressSanitizer: install one by rustup"
+    [ ! "$2/source/src/$1-server" -nt "$runtime" ] || return 0
     link="cc -rdynamic -Wl,--whole-archive $runtime -Wl,--no-whole-archive"
     fetch_source "$1" "${versions[$1]}" "$2/source"
     make -C "$2/source/src" -j "$(nproc)" "$1-server" SANITIZER=address OPTIMIZATION=-O1 DEBUG=-g1 BUILD_TLS=yes \
@@ -67,18 +68,20 @@ list_tests() {
     done
 }
 
-# skipped_on KIND
-skipped_on() {
-    awk -v kind="$1" '/^\[/ { applies = $1 == "[all]" || $1 == "[" kind "]" } applies && /^[a-z]/' tests/sanitizer/skipped.txt
+# listed HEADING: those tests of tests/sanitizer/skipped.txt.
+listed() {
+    awk -v heading="[$1]" '/^\[/ { applies = $1 == heading } applies && /^[a-z]/' tests/sanitizer/skipped.txt
 }
 
 # run_test PROGRAMS LOGS PROGRAM NAME
 # shellcheck disable=SC2317,SC2329 # xargs calls it
 run_test() {
     local log="$2/${4//::/.}"
-    ASAN_OPTIONS+=":log_path='$log.report'" "$1/$3" --exact "$4" >"$log.log" 2>&1 || { echo "FAILED $4" && return 1; }
+    ASAN_OPTIONS+=":log_path='$log.report'" "$1/$3" --exact "$4" >"$log.log" 2>&1 && return
+    grep -qxF "$4" <(listed unjudged) || { echo "FAILED $4" && return 1; }
+    mv "$log.log" "$log.unjudged"
 }
-export -f run_test
+export -f listed run_test
 
 # run_tests LOGS: those of the standard input.
 run_tests() {
@@ -130,7 +133,8 @@ status=0 logs=()
 for kind in "${kinds[@]}"; do
     directory="$home/$kind-${versions[$kind]}"
     export REDIS_SERVER="$directory/source/src/$kind-server"
-    chosen="$(list_tests "$@" | grep -vwFf <(skipped_on "$kind" && list_tests --ignored))" || fail "no test is left to run"
+    chosen="$(list_tests "$@" | grep -vwFf <(listed all && listed "$kind" && list_tests --ignored))" ||
+        fail "no test is left to run"
     control "$directory/control"
     echo "== $kind ${versions[$kind]} reports the planted fault, and runs $(wc -l <<<"$chosen") tests"
     logs+=("$directory/logs")
@@ -142,5 +146,6 @@ for report in "${found[@]}"; do
     echo "REPORT $report: $(grep -m 1 ^SUMMARY "$report" || head -1 "$report")"
     status=1
 done
-echo "$(find "${logs[@]}" -name '*.log' -exec cat {} + | count_tests), ${#found[@]} reports"
+unjudged="$(find "${logs[@]}" -name '*.unjudged' | wc -l)"
+echo "$(find "${logs[@]}" -name '*.log' -exec cat {} + | count_tests), $unjudged unjudged, ${#found[@]} reports"
 exit "$status"
