@@ -3,6 +3,7 @@
 use super::{conjure, registered, Stateless};
 use crate::redis::sys::api::{api, lock, Ctx, OK};
 use crate::redis::sys::internals::sender;
+use crate::redis::sys::output::Client;
 use crate::redis::sys::process::{child, crash};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleEvent, RedisModuleInfoCtx};
 use std::ffi::{c_int, c_void, CStr, CString};
@@ -47,6 +48,8 @@ pub fn subscribe<F: Fn(&Ctx, Event) + Stateless>(ctx: &Ctx, _: F) -> Result<(), 
     registered(EVENTS.into_iter().all(subscribe))
 }
 
+/// # Safety
+/// The server calls this for a subscription that was made with an `F`. `data` is that of the event.
 unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
     ctx: *mut RedisModuleCtx,
     event: RedisModuleEvent,
@@ -59,6 +62,7 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
         (raw::REDISMODULE_EVENT_EVENTLOOP, _) => {
             lock::enter();
             sender::look_again();
+            Client::begin_turn();
             tell(Event::AfterSleep);
         }
         (raw::REDISMODULE_EVENT_CRON_LOOP, _) => tell(Event::Cron),
@@ -66,7 +70,10 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
             tell(Event::Connected((*data.cast::<raw::RedisModuleClientInfo>()).id))
         }
         (raw::REDISMODULE_EVENT_CLIENT_CHANGE, raw::REDISMODULE_SUBEVENT_CLIENT_CHANGE_DISCONNECTED) => {
-            tell(Event::Disconnected((*data.cast::<raw::RedisModuleClientInfo>()).id));
+            let id = (*data.cast::<raw::RedisModuleClientInfo>()).id;
+            lock::enter();
+            Client::before_free(id);
+            tell(Event::Disconnected(id));
             sender::look_again();
         }
         (raw::REDISMODULE_EVENT_MODULE_CHANGE, _) => tell(Event::ModulesChanged),
@@ -86,6 +93,8 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
 
 /// Calls the closure whenever `fd` is readable. The descriptor should stay open for good.
 pub fn on_readable<F: Fn() + Stateless>(fd: RawFd, _: F) -> Result<(), String> {
+    /// # Safety
+    /// The server calls this as the enclosing function has registered it.
     unsafe extern "C" fn call_back<F: Fn() + Stateless>(_: c_int, _: *mut c_void, _: c_int) {
         lock::enter();
         conjure::<F>()();
@@ -109,6 +118,8 @@ pub fn on_info<F: Fn() -> Fields + Stateless, C: Fn() -> Fields + Stateless>(
     _: F,
     _: C,
 ) -> Result<(), String> {
+    /// # Safety
+    /// The server calls this as the enclosing function has registered it.
     unsafe extern "C" fn call_back<F: Fn() -> Fields + Stateless, C: Fn() -> Fields + Stateless>(
         ctx: *mut RedisModuleInfoCtx,
         crashes: c_int,

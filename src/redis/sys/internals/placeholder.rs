@@ -14,17 +14,21 @@ use super::function;
 use crate::redis::sys::api::api;
 use crate::redis::sys::output::{with_client, Client, Pinned};
 use std::ffi::c_void;
+use std::mem::offset_of;
 use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 type Reserve = unsafe extern "C" fn(*const c_void) -> *mut Node;
 type Fill = unsafe extern "C" fn(*const c_void, *mut Node, *const u8, usize);
 type Append = unsafe extern "C" fn(*const c_void, *const u8, usize);
+type Duplicate = unsafe extern "C" fn(*const usize) -> *mut c_void;
 
 struct Functions {
     reserve: Reserve,
     fill: Fill,
     append: Append,
+    /// The `size` of a block that fills the allocation of a [`StandIn`].
+    size: usize,
 }
 
 static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
@@ -37,10 +41,34 @@ pub fn find() -> Result<(), String> {
             reserve: function::<Reserve>(c"addReplyDeferredLen")?,
             fill: function::<Fill>(c"setDeferredReply")?,
             append: function::<Append>(c"addReplyProto")?,
+            size: size_of_stand_in()?,
         }
     };
     FUNCTIONS.get_or_init(|| functions);
     Ok(())
+}
+
+/// Valkey 9.1 tells its allocator the length of a block that it frees: that of the header, and `size`. A wrong one puts the
+/// memory into the wrong bin. The header is the least by which the server's copy of a block is longer than its `size`.
+fn size_of_stand_in() -> Result<usize, String> {
+    // SAFETY: the function has this signature in all servers, and reads a header and `size` bytes. The copies are ours.
+    unsafe {
+        let duplicate = function::<Duplicate>(c"dupClientReplyValue")?;
+        let measure = |memory| {
+            let bytes = api!(RedisModule_MallocUsableSize)(memory);
+            api!(RedisModule_Free)(memory);
+            bytes
+        };
+        let excess = |size| {
+            let mut block = [0; 64];
+            block[0] = size;
+            measure(duplicate(block.as_ptr())) - size
+        };
+        let header =
+            (0..size_of::<StandIn>()).map(excess).min().filter(|it| *it <= offset_of!(StandIn, node));
+        let header = header.ok_or("the replies of this server differ from those that the module knows: use a version that docs/compatibility.md lists")?;
+        Ok(measure(api!(RedisModule_Alloc)(size_of::<StandIn>())) - header)
+    }
 }
 
 fn functions() -> &'static Functions {
@@ -48,10 +76,10 @@ fn functions() -> &'static Functions {
 }
 
 /// Puts an encoded reply at the end of the client's output, unless the client is gone.
-pub fn append_reply(client: u64, reply: &[u8]) {
-    if let Some(client) = Client::find(client).filter(|_| !reply.is_empty()) {
+pub fn append_reply(id: u64, reply: &[u8]) {
+    if !reply.is_empty() {
         // SAFETY: the server's main thread, a live client, and bytes that the server copies.
-        client.alone(|| unsafe {
+        Client::reply_to(id, |client| unsafe {
             (functions().append)(client.pointer(), reply.as_ptr(), reply.len());
             client.schedule_write();
         });
@@ -63,21 +91,20 @@ pub fn append_reply(client: u64, reply: &[u8]) {
 struct Node {
     previous: *mut Node,
     next: *mut Node,
-    /// A `clientReplyBlock`. It has the length of a [`StandIn`] only if it begins with [`FULL`].
+    /// A `clientReplyBlock`. It may be shorter than a [`StandIn`].
     block: *mut StandIn,
 }
 
-/// A `clientReplyBlock` that the server neither adds to nor merges. The server frees it if it frees the client.
+/// A full `clientReplyBlock`, which the server neither adds to nor merges. The server frees it if it frees the client.
 #[repr(C)]
 struct StandIn {
     size_and_used: [usize; 2],
-    /// The further fields of any server, and the one byte.
-    zeros: [usize; 5],
+    /// The further fields of any server's header.
+    zeros: [usize; 4],
     node: *mut Node,
+    /// The bytes of a block may end before its last word does, and `node` must lie among them.
+    padding: usize,
 }
-
-/// No block of the server is so small, because its size is what the allocator has rounded the request up to.
-const FULL: [usize; 2] = [1, 1];
 
 /// Whether the byte at `address` belongs to the stand-in at `stand_in`.
 pub(in crate::redis::sys) fn has_byte(stand_in: usize, address: usize) -> bool {
@@ -87,16 +114,18 @@ pub(in crate::redis::sys) fn has_byte(stand_in: usize, address: usize) -> bool {
 /// Lets the server write the output of a pinned client up to `first`, its first placeholder, or all if it has none.
 pub fn write_up_to(id: u64, first: Option<&Placeholder>) {
     let address = first.map_or(0, |placeholder| placeholder.stand_in as usize);
-    if let Some(client) = Client::find(id) {
-        client.alone(|| with_client(id, |gate, client| gate.allow_writes(client, address)));
-    }
+    Client::with_alone(id, |_| with_client(id, |gate, client| gate.allow_writes(client, address)));
 }
 
+/// Gives `node` the block of the node before it. A stand-in differs from a reply of its length in that it points to its node.
+///
 /// # Safety
-/// Node and block are in the list of a client that no thread uses.
-unsafe fn set_block(node: *mut Node, block: *mut StandIn) {
+/// Both nodes are in the list of a client that no thread uses, and the earlier one has a block.
+unsafe fn take_previous_block(node: *mut Node) {
+    let previous = (*node).previous;
+    let block = (*previous).block;
     (*node).block = block;
-    if block.cast::<[usize; 2]>().read() == FULL {
+    if block.cast::<[usize; 2]>().read() == [functions().size; 2] && (*block).node == previous {
         (*block).node = node;
     }
 }
@@ -111,18 +140,23 @@ pub struct Placeholder {
 impl Placeholder {
     /// Reserves the end of the output of a connected client.
     pub fn append(id: u64) -> Placeholder {
-        let client = Client::find(id).expect("the client is connected");
         // SAFETY: the server's main thread, and a live client whose list of replies no thread reads.
-        client.alone(|| unsafe {
+        Client::with_alone(id, |client| unsafe {
             let pinned = Pinned::new(id);
             let (node, mut stand_in) = ((functions().reserve)(client.pointer()), null_mut::<StandIn>());
             if !node.is_null() {
                 stand_in = api!(RedisModule_Alloc)(size_of::<StandIn>()).cast();
-                stand_in.write(StandIn { size_and_used: FULL, zeros: [0; 5], node });
+                stand_in.write(StandIn {
+                    size_and_used: [functions().size; 2],
+                    zeros: [0; 4],
+                    node,
+                    padding: 0,
+                });
                 (*node).block = stand_in;
             }
             Placeholder { client: pinned, stand_in }
         })
+        .expect("the client is connected")
     }
 
     pub fn takes_reply(&self) -> bool {
@@ -133,10 +167,10 @@ impl Placeholder {
     ///
     /// The server adds nodes only at the end of the list. So the blocks from this placeholder on each move one node back.
     pub fn reserve_before(&self) -> Option<Placeholder> {
-        let client = Client::find(self.client.id()).filter(|_| self.takes_reply())?;
+        let id = self.takes_reply().then(|| self.client.id())?;
         // SAFETY: both stand-ins are in the list of this client, and nothing from the first one on was written. Between
         // replies each node has a block.
-        client.alone(|| unsafe {
+        Client::with_alone(id, |client| unsafe {
             let new = Placeholder::append(client.id());
             if !new.takes_reply() {
                 new.client.release();
@@ -144,19 +178,20 @@ impl Placeholder {
             }
             let (place, mut node) = ((*self.stand_in).node, (*new.stand_in).node);
             while node != place {
-                set_block(node, (*(*node).previous).block);
+                take_previous_block(node);
                 node = (*node).previous;
             }
-            set_block(place, new.stand_in);
+            ((*place).block, (*new.stand_in).node) = (new.stand_in, place);
             Some(new)
-        })
+        })?
     }
 
+    /// A client that is leaving keeps the stand-in. The server writes no more to it, and frees both.
     pub fn fill(self, reply: &[u8]) {
-        let Some(client) = Client::find(self.client.id()) else { return };
+        let id = self.client.id();
         // SAFETY: the stand-in is null or still in the list of this client.
-        client.alone(|| unsafe {
-            if self.takes_reply() {
+        Client::with_alone(id, |client| unsafe {
+            if self.takes_reply() && !client.is_leaving() {
                 let node = (*self.stand_in).node;
                 api!(RedisModule_Free)(std::mem::replace(&mut (*node).block, null_mut()).cast());
                 (functions().fill)(client.pointer(), node, reply.as_ptr(), reply.len());

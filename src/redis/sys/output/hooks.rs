@@ -19,9 +19,9 @@ use std::mem::transmute;
 use std::slice::from_raw_parts;
 use std::sync::OnceLock;
 
-type Transfer = unsafe extern "C" fn(Connection, *const c_void, usize) -> c_int;
-type TransferPieces = unsafe extern "C" fn(Connection, *const libc::iovec, c_int) -> c_int;
-type End = unsafe extern "C" fn(Connection);
+type Transfer = unsafe extern "C" fn(&Connection, *const c_void, usize) -> c_int;
+type TransferPieces = unsafe extern "C" fn(&Connection, *const libc::iovec, c_int) -> c_int;
+type End = unsafe extern "C" fn(&Connection);
 
 /// The server's own functions of one table.
 struct Own {
@@ -54,7 +54,8 @@ pub fn socket_of(client: Client) -> Result<c_int, String> {
         if OWN[TLS].get().is_some() || !api::talks_tls(client.id()) {
             return Err("its connection is neither TCP, nor a Unix socket, nor TLS".into());
         }
-        tls::prepare(connection)?;
+        // SAFETY: the server has just said that the client talks TLS.
+        unsafe { tls::prepare(connection)? };
         install::<TLS>(table);
     }
     Ok(connection.fd())
@@ -90,8 +91,11 @@ fn would_block() -> c_int {
 }
 
 /// Returns the result of a write. `pass` makes it with the server's own function, if the gate allows that.
-fn intercept<'b, const KIND: usize>(
-    connection: Connection,
+///
+/// # Safety
+/// The connection is of this `KIND`, and no other thread uses it.
+unsafe fn intercept<'b, const KIND: usize>(
+    connection: &Connection,
     pieces: impl Iterator<Item = &'b [u8]> + Clone,
     pass: impl FnOnce() -> c_int,
 ) -> c_int {
@@ -129,8 +133,10 @@ fn intercept<'b, const KIND: usize>(
     result
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `length` bytes are readable.
 unsafe extern "C" fn write<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     bytes: *const c_void,
     length: usize,
 ) -> c_int {
@@ -143,7 +149,7 @@ unsafe extern "C" fn write<const KIND: usize>(
 
 /// Leaves out a pinned client's first placeholder and all that follows. If nothing comes before the placeholder, the
 /// connection is shut again, so the gate refuses the whole vector.
-fn before_placeholder(connection: Connection, vector: &[libc::iovec]) -> &[libc::iovec] {
+fn before_placeholder<'v>(connection: &Connection, vector: &'v [libc::iovec]) -> &'v [libc::iovec] {
     with_gate(|gate| {
         let find =
             |address| vector.iter().position(|piece| placeholder::has_byte(address, piece.iov_base as usize));
@@ -156,8 +162,10 @@ fn before_placeholder(connection: Connection, vector: &[libc::iovec]) -> &[libc:
     })
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `count` pieces are readable.
 unsafe extern "C" fn writev<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     vector: *const libc::iovec,
     count: c_int,
 ) -> c_int {
@@ -169,8 +177,10 @@ unsafe extern "C" fn writev<const KIND: usize>(
     })
 }
 
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `length` bytes are writable.
 unsafe extern "C" fn read<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     buffer: *const c_void,
     length: usize,
 ) -> c_int {
@@ -185,8 +195,11 @@ unsafe extern "C" fn read<const KIND: usize>(
 }
 
 /// The socket of a shut connection has room, so a handler would be called in a busy loop.
+///
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. `handler` is 0 or its own.
 unsafe extern "C" fn set_write_handler<const KIND: usize>(
-    connection: Connection,
+    connection: &Connection,
     handler: usize,
     barrier: c_int,
 ) -> c_int {
@@ -195,7 +208,10 @@ unsafe extern "C" fn set_write_handler<const KIND: usize>(
 }
 
 /// TLS ends its `shutdown` and `close` with those of TCP.
-unsafe extern "C" fn shutdown<const KIND: usize>(connection: Connection) {
+///
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection.
+unsafe extern "C" fn shutdown<const KIND: usize>(connection: &Connection) {
     let keeps = with_gate(|gate| {
         gate.closing(connection.fd());
         gate.keeps(connection.fd())
@@ -205,7 +221,10 @@ unsafe extern "C" fn shutdown<const KIND: usize>(connection: Connection) {
     }
 }
 
-unsafe extern "C" fn close<const KIND: usize>(connection: Connection) {
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection. It does not use the connection
+/// afterwards.
+unsafe extern "C" fn close<const KIND: usize>(connection: &Connection) {
     if guests::lets_in(connection) {
         return;
     }
