@@ -29,6 +29,8 @@ pub struct Workload {
     expiring_per_mille: u64,
     /// Most registers that do not expire can be evicted.
     is_evicted: bool,
+    /// The clients of gateways send messages.
+    publishes: bool,
     pub forwarding: ForwardingPlan,
 }
 
@@ -41,6 +43,7 @@ impl Workload {
             values: 0,
             expiring_per_mille,
             is_evicted: features.has(Feature::Eviction),
+            publishes: !features.has(Feature::Groups),
             forwarding: ForwardingPlan::default(),
         }
     }
@@ -75,7 +78,7 @@ impl Workload {
     /// Takes nothing from `random` in a seed that has no such requests.
     fn draw_outside_bundles(&mut self, is_at_gateway: bool, random: &mut Random) -> Option<Step> {
         let mut is_drawn = |per_mille| per_mille > 0 && random.chance(per_mille);
-        if is_at_gateway && is_drawn(PUBLISH_PER_MILLE) {
+        if is_at_gateway && self.publishes && is_drawn(PUBLISH_PER_MILLE) {
             Some(Step::Publish { value: self.fresh_value() })
         } else if is_drawn(self.forwarding.poison_per_mille) {
             Some(Step::Poison { value: self.fresh_value(), writes: random.chance(500) })

@@ -24,8 +24,11 @@ impl Clock {
         if local_us == u64::MAX {
             return u64::MAX;
         }
-        let ahead = u128::from(local_us.saturating_sub(self.local_base_us)) * 1_000_000;
-        self.true_base_us + ahead.div_ceil(u128::from(self.rate_ppm)) as u64
+        let ahead_us = local_us.saturating_sub(self.local_base_us);
+        if self.rate_ppm == 1_000_000 {
+            return self.true_base_us + ahead_us;
+        }
+        self.true_base_us + (u128::from(ahead_us) * 1_000_000).div_ceil(u128::from(self.rate_ppm)) as u64
     }
 
     pub fn set_rate(&mut self, now_us: u64, rate_ppm: u64) {

@@ -2,17 +2,24 @@
 //! reached.
 
 use crate::features::Feature;
+use crate::small_map::SmallMap;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+/// The address and length of a name, which compare faster than its text. A name may be in several places.
+type Place = (usize, usize);
+
 thread_local! {
-    static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static MARKS: RefCell<SmallMap<Place, (&'static str, u64)>> = RefCell::default();
 }
 
 /// Counts one occurrence. The name must be in one of the lists below.
 pub fn mark(name: &'static str) {
     debug_assert!(is_listed(name), "the mark {name} is not listed");
-    MARKS.with_borrow_mut(|marks| *marks.entry(name).or_insert(0) += 1);
+    MARKS.with_borrow_mut(|marks| {
+        let mark = marks.or_default((name.as_ptr().addr(), name.len()));
+        *mark = (name, mark.1 + 1);
+    });
 }
 
 fn is_listed(name: &str) -> bool {
@@ -25,7 +32,9 @@ fn is_listed(name: &str) -> bool {
 
 /// All counts since the last call.
 pub fn take() -> BTreeMap<&'static str, u64> {
-    MARKS.with_borrow_mut(std::mem::take)
+    let mut counts = BTreeMap::new();
+    MARKS.take().values().for_each(|(name, count)| *counts.entry(*name).or_default() += count);
+    counts
 }
 
 /// Everything that is marked, and must be seen in a run of 200 seeds or more.
@@ -334,6 +343,8 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
         ],
     ),
     (Feature::Timeouts, &["command of a closed client dropped"]),
+    (Feature::Redirects, &["client redirected"]),
+    (Feature::Gaps, &["member told of a gap"]),
 ];
 
 /// What is too rare to be expected of a few hundred seeds.
@@ -405,6 +416,15 @@ pub const OF_FEATURES_IN_GROUPS: &[(Feature, &[&str])] = &[
     (Feature::NodeRoles, &["witness leads"]),
     (Feature::Backups, &["entry rebuilt from backups"]),
     (Feature::Habits, &["forwarded command answered"]),
+    (
+        Feature::Gateways,
+        &[
+            "client of a gateway sent to another group",
+            "gateway served after the faults",
+            "reply taken from a tap",
+        ],
+    ),
+    (Feature::Redirects, &["client redirected"]),
     (Feature::Leases, &["read under a lease"]),
     (Feature::Readonly, &["read at a follower stopped for its slot"]),
 ];

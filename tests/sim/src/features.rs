@@ -56,9 +56,11 @@ features! {
     Growth, "growth", 200, "logs that grow with their snapshots, and have a sparse index";
     Rollbacks, "rollbacks", 700, "deposed leaders that roll single keys back, and writes that link keys";
     Forks, "forks", 600, "nodes that take turns with their forks, and announce those that freeze them";
-    Gateways, "gateways", 550, "gateways with clients and subscribers, which crash, are cut off and are cloned";
-    Workers, "workers", 350, "clients that push jobs, and wait for them with a blocking command";
-    Timeouts, "timeouts", 450, "clients that close and reconnect before a failover is over";
+    Gateways, "gateways", 1000, "gateways with clients and subscribers, which crash, are cut off and are cloned";
+    Workers, "workers", 1000, "clients that push jobs, and wait for them with a blocking command";
+    Timeouts, "timeouts", 1000, "clients that close and reconnect before a failover is over";
+    Redirects, "redirects", 400, "members that redirect, until the operator turns forwarding on and starts the gateways";
+    Gaps, "gaps", 1000, "members that disconnect their subscribers when they skip messages";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.
@@ -69,7 +71,6 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
         (Groups, Servers, "a move to an older server is refused, so the last move could not succeed"),
         (Groups, Messages, "the model of a group passes no messages on to other groups"),
         (Groups, Restores, "the judges of a deployment do not follow keys back in time"),
-        (Groups, Gateways, "a gateway does not route commands to other groups"),
         (Groups, Workers, "the judge of jobs does not follow a queue to another group"),
         (Groups, Timeouts, "the clients of a deployment have timeouts of their own"),
         (Users, Upgrade, "the first release shares no users"),
@@ -218,6 +219,14 @@ mod tests {
             assert_eq!(Choice::exactly(Features::default()).parse(&seed.to_string()), Ok(seed));
         }
         assert_eq!(Choice::default().parse("7:none").map(|seed| seed.to_string()), Ok("7:none".into()));
+    }
+
+    #[test]
+    fn each_seed_draws_gateways_and_one_cluster_has_workers_and_timeouts_too() {
+        for features in (0..500).map(|number| Choice::default().seed(number).features) {
+            let has_clients = features.has(Feature::Workers) && features.has(Feature::Timeouts);
+            assert!(features.has(Feature::Gateways) && (has_clients || features.has(Feature::Groups)));
+        }
     }
 
     #[test]

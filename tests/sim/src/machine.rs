@@ -98,7 +98,7 @@ pub fn settings(plan: &Plan, id: NodeId) -> Settings {
             plan.log_max_file_bytes
         },
         read_lease: plan.has(Feature::Leases),
-        follower_proxy: plan.has(Feature::Gateways),
+        follower_proxy: plan.has(Feature::Gateways) && !plan.has(Feature::Redirects),
         share_config: plan.has(Feature::Users),
         read_lease_ms: plan.read_lease_ms,
         replication_port: plan.replication_port,
@@ -272,7 +272,7 @@ impl Machine {
         let bridge = world.bridge.clone();
         let mut server = Server::new(local_us, feed_token.clone(), plan, &mut self.random, stale, bridge);
         if self.settings.witness {
-            server.never_forward();
+            server.set_forwards(false);
         }
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         world.incarnation = crate::copies::incarnation(self.host, self.life);

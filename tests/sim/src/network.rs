@@ -3,7 +3,8 @@
 use crate::coverage;
 use crate::plan::NetworkPlan;
 use crate::random::Random;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::small_map::SmallMap;
+use std::collections::BTreeSet;
 
 /// A machine, by its place in the simulation.
 pub type Host = usize;
@@ -18,7 +19,7 @@ pub struct Network {
     /// The same between gateways and members. Faults of the cluster neither see nor mend these.
     pub cut_gateways: BTreeSet<(Host, Host)>,
     /// When the last frame of a direction arrives: a connection does not reorder.
-    last_us: BTreeMap<(Host, Host), u64>,
+    last_us: SmallMap<(Host, Host), u64>,
 }
 
 impl Network {
@@ -29,7 +30,7 @@ impl Network {
             steady: false,
             cut: BTreeSet::new(),
             cut_gateways: BTreeSet::new(),
-            last_us: BTreeMap::new(),
+            last_us: SmallMap::default(),
         }
     }
 
@@ -100,7 +101,7 @@ impl Network {
             if late || self.plan.reorders {
                 return at_us;
             }
-            let last_us = self.last_us.entry((from, to)).or_insert(0);
+            let last_us = self.last_us.or_default((from, to));
             *last_us = at_us.max(*last_us);
             *last_us
         };

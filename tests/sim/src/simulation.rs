@@ -183,6 +183,7 @@ pub enum Event {
     Restore(Happening),
     Fork(forks::Happening),
     ResetConnection,
+    EndRedirecting,
     /// The last words of a leader arrive: it dies of the poison command `value` on this connection.
     Blamed {
         connection: u64,
@@ -320,7 +321,10 @@ impl Simulation {
         if simulation.plan.forwarding.reset_period_us > 0 {
             simulation.queue.at(500_000, Event::ResetConnection);
         }
-        simulation.start_gateways();
+        match simulation.plan.has(Feature::Redirects) {
+            true => simulation.begin_redirecting(seed),
+            false => simulation.start_gateways(),
+        }
         if simulation.plan.forks.is_calm {
             simulation.network.steady();
         }
@@ -419,6 +423,7 @@ impl Simulation {
             Event::Restore(happening) => self.on_restore(happening),
             Event::Fork(happening) => self.on_fork(happening),
             Event::ResetConnection => self.reset_connection(),
+            Event::EndRedirecting => self.end_redirecting(),
             Event::Blamed { connection, value } => self.hear_blame(connection, value),
             Event::Gateway(event) => self.on_gateway(event),
         }
@@ -492,15 +497,11 @@ impl Simulation {
         }
         trace::set_machine(host);
         let local_us = machine.clock.local_us(now_us);
-        let listeners = self.listeners(host);
-        let (versions, vacant) = (self.versions(host), self.vacant(host));
+        self.show_peers(host);
         let has_threads = self.plan.has(Feature::Backups) || self.plan.has(Feature::Restores);
         let wall_clock_ms = has_threads.then(|| self.wall_clock_ms(host));
         let process = self.machines[host].process.as_mut().expect("checked above");
         process.world.wall_clock_ms = wall_clock_ms;
-        process.world.link(&listeners);
-        process.world.vacant = vacant;
-        process.world.versions.extend(versions); // as on the last link that was up
         process.world.wake_raft.take();
         let ended = process.raft_turn(local_us);
         self.judge.note_commit(process.node.as_ref().map_or(0, |node| node.raft().commit()), now_us);
@@ -543,31 +544,35 @@ impl Simulation {
         self.machines.iter().position(is_there)
     }
 
-    /// The processes that a machine reaches at the addresses which it dials.
-    fn listeners(&self, host: Host) -> Vec<(NodeId, Incarnation)> {
-        let listener = |(id, address): &(NodeId, String)| match self.found_at(*id, address) {
-            Some(other) if self.network.is_cut(host, other) => None,
-            Some(other) => Some((*id, self.incarnation_for(other, host))),
-            None => Some((*id, self.copy_at(*id, address)?)),
-        };
-        self.machines[host]
-            .process
-            .iter()
-            .flat_map(|process| &process.world.peers)
-            .filter_map(listener)
-            .collect()
+    /// The nodes that a machine dials, and their addresses.
+    fn peers_of(&self, host: Host) -> &[(NodeId, String)] {
+        self.machines[host].process.as_ref().map_or(&[], |process| &process.world.peers)
     }
 
-    /// The peers at whose addresses a machine reaches a process without a node.
-    fn vacant(&self, host: Host) -> Vec<NodeId> {
-        let is_empty = |machine: &Machine| machine.process.is_some() && machine.node_id().is_none();
-        let peers = || self.machines[host].process.iter().flat_map(|process| &process.world.peers);
-        let machines = self.machines.iter().enumerate();
-        let empty =
-            machines.filter(|(other, machine)| is_empty(machine) && !self.network.is_cut(host, *other));
-        let dialled =
-            empty.flat_map(|(_, machine)| peers().filter(|(_, address)| *address == machine.addresses.peers));
-        dialled.map(|(id, _)| *id).collect()
+    /// Tells the process of a machine who answers at the addresses that it dials, and in which version.
+    fn show_peers(&mut self, host: Host) {
+        let (peers, own) = (self.peers_of(host), self.machines[host].protocol_version(&self.plan));
+        let (mut listeners, mut vacant) = (Vec::with_capacity(peers.len()), Vec::new());
+        let mut versions = Vec::with_capacity(self.machines.len());
+        for (id, address) in peers {
+            match self.found_at(*id, address) {
+                Some(other) if self.network.is_cut(host, other) => {}
+                Some(other) => listeners.push((*id, self.incarnation_for(other, host))),
+                None => listeners.extend(self.copy_at(*id, address).map(|copy| (*id, copy))),
+            }
+        }
+        for (other, machine) in self.machines.iter().enumerate() {
+            if let Some(id) = machine.node_id() {
+                versions.push((id, own.min(machine.protocol_version(&self.plan))));
+            } else if machine.process.is_some() && !self.network.is_cut(host, other) {
+                let dialled = peers.iter().filter(|(_, address)| *address == machine.addresses.peers);
+                vacant.extend(dialled.map(|(id, _)| *id));
+            }
+        }
+        let world = &mut self.machines[host].process.as_mut().expect("it has a turn").world;
+        world.link(&listeners);
+        world.vacant = vacant;
+        world.versions.extend(versions); // as on the last link that was up
     }
 
     /// The incarnation that the process on `host` names in a handshake with the one on `other`.
@@ -577,13 +582,6 @@ impl Simulation {
             .all(|host| self.machines[*host].protocol_version(&self.plan) >= INCARNATIONS_VERSION);
         let process = self.machines[host].process.as_ref().filter(|_| names);
         process.map_or(NO_INCARNATION, |process| process.world.incarnation)
-    }
-
-    /// What a machine speaks with the nodes that run: the lower one of both versions.
-    fn versions(&self, host: Host) -> Vec<(NodeId, u32)> {
-        let own = self.machines[host].protocol_version(&self.plan);
-        let speaks = |other: &Machine| Some((other.node_id()?, own.min(other.protocol_version(&self.plan))));
-        self.machines.iter().filter_map(speaks).collect()
     }
 
     fn hear_messages(&mut self, host: Host) {
@@ -680,20 +678,22 @@ impl Simulation {
         let now_us = self.now_us();
         let Some(process) = &mut self.machines[host].process else { return };
         let Some(id) = process.node.as_ref().map(|node| node.id()) else { return };
+        if process.world.sent.is_empty() && process.world.turned_away.is_empty() {
+            return;
+        }
         let own = Caller { id, incarnation: process.world.incarnation };
         let turned_away = std::mem::take(&mut process.world.turned_away);
         let sent = std::mem::take(&mut process.world.sent);
-        let address =
-            |id| process.world.peers.iter().find(|(peer, _)| *peer == id).map(|(_, address)| address.clone());
-        let addresses: Vec<_> = sent.iter().map(|(id, _)| address(*id)).collect();
         let sends_snapshot = sent.iter().any(|(_, frame)| frame.kind == kinds::Snapshot::Part as u8);
         let told =
             sent.iter().find(|(_, frame)| frame.kind == kinds::Raft::TimeoutNow as u8).map(|(id, _)| *id);
-        for ((to_id, frame), address) in sent.into_iter().zip(addresses) {
+        for (to_id, frame) in sent {
             // Frames leave only on links that were dialled.
-            let Some(address) = &address else { continue };
+            let Some((_, address)) = self.peers_of(host).iter().find(|(peer, _)| *peer == to_id) else {
+                continue;
+            };
             let Some(to) = self.found_at(to_id, address) else {
-                self.send_to_copy(own, (to_id, address), frame);
+                self.send_to_copy(own, (to_id, &address.clone()), frame);
                 continue;
             };
             let from = Caller { id, incarnation: self.incarnation_for(host, to) };

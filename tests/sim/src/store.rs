@@ -30,6 +30,7 @@ pub struct Store {
     options: Options,
     /// The log is read to find what rots.
     scrubs: bool,
+    scrubbed_bytes: u64,
     /// The log knows only the average length of an older entry.
     pub is_sparse: bool,
     log: Log,
@@ -81,6 +82,7 @@ impl Store {
             disk: disk.clone(),
             options,
             scrubs: false,
+            scrubbed_bytes: 0,
             is_sparse: false,
             on_disk: Durable::new(&log),
             log,
@@ -259,10 +261,12 @@ impl Store {
         }
         self.disk.set_now(now_us);
         (self.promising, self.promising_write) = (self.now(), self.submitted);
-        let scrubbed_bytes = self.scrubs.then(|| self.log.stats().scrubbed_bytes);
         self.busy = self.writer.run_once();
         self.waited_us = self.disk.now().as_micros() as u64 - now_us;
-        if scrubbed_bytes.is_some_and(|before| self.log.stats().scrubbed_bytes > before) {
+        if self.scrubs
+            && std::mem::replace(&mut self.scrubbed_bytes, self.log.stats().scrubbed_bytes)
+                < self.scrubbed_bytes
+        {
             coverage::mark("log scrubbed");
         }
         self.batch += u64::from(self.busy);

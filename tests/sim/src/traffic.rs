@@ -30,7 +30,9 @@ impl Simulation {
     /// Connects to the server of this address, or to any. False: nobody is there.
     pub fn connect(&mut self, client: usize, address: Option<&str>) -> bool {
         let now_us = self.now_us();
-        if address.is_none() && self.connect_to_any_gateway(client) {
+        if address.is_none()
+            && self.choose_gateway().is_some_and(|host| self.connect_to_gateway(client, host))
+        {
             return true;
         }
         let anybody = self.asking.index(self.machines.len());

@@ -4,6 +4,7 @@ use crate::coverage;
 use crate::growth;
 use crate::links::{CaptureLink, FeedItem, Links};
 use crate::random::Random;
+use crate::small_map::SmallMap;
 use crate::snapshots::Worker;
 use crate::store::{Promise, Store, DIRECTORY};
 use bytes::Bytes;
@@ -17,7 +18,6 @@ use redisraft::node::report::{LogReport, PeerReport};
 use redisraft::node::{Damage, World};
 use redisraft::snapshot::Job;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
@@ -43,7 +43,10 @@ impl Wake {
     }
 
     pub fn take(&self) -> bool {
-        self.0.swap(false, Ordering::Relaxed)
+        // Only one thread runs at a time, so this needs no atomic exchange.
+        let was_set = self.is_set();
+        self.0.store(false, Ordering::Relaxed);
+        was_set
     }
 }
 
@@ -79,12 +82,12 @@ pub struct SimWorld {
     pub vacant: Vec<NodeId>,
     pub incarnation: Incarnation,
     /// The process that last answered at the address of each peer.
-    pub incarnations: BTreeMap<NodeId, Incarnation>,
+    pub incarnations: SmallMap<NodeId, Incarnation>,
     /// The callers that were turned away in this turn, and why.
     pub turned_away: Vec<(Caller, String)>,
     pub server: Option<Server>,
     /// The protocol that is spoken with each of them.
-    pub versions: BTreeMap<NodeId, u32>,
+    pub versions: SmallMap<NodeId, u32>,
     /// Who was not dialled before.
     pub dialled: Vec<NodeId>,
     /// The snapshot that is asked for, and the farthest offset so far.
@@ -123,10 +126,10 @@ impl SimWorld {
             connected: Vec::new(),
             vacant: Vec::new(),
             incarnation: 0,
-            incarnations: BTreeMap::new(),
+            incarnations: SmallMap::default(),
             turned_away: Vec::new(),
             server: None,
-            versions: BTreeMap::new(),
+            versions: SmallMap::default(),
             dialled: Vec::new(),
             wanted: None,
             went_on: false,
@@ -228,7 +231,7 @@ impl World for SimWorld {
             self.dialled.extend(new.map(|(id, _)| *id));
             let stays = |id: &NodeId| self.peers.iter().any(|peer| peer.0 == *id && peers.contains(peer));
             self.connected.retain(stays);
-            self.incarnations.retain(|id, _| stays(id));
+            self.incarnations.retain_keys(stays);
             // What is queued for a link is lost with it, and never reaches the node's next address.
             self.sent.retain(|(id, _)| stays(id) || !peers.iter().any(|peer| peer.0 == *id));
             self.peers = peers.to_vec();

@@ -1,6 +1,8 @@
 //! A few seeds in the build of the tests, for `scripts/test.sh --quick`. The program `sim` runs many, optimized.
 
+use redisraft::model::tap::Heard;
 use redisraft_sim::features::{Choice, Feature};
+use redisraft_sim::plan::Plan;
 use redisraft_sim::Simulation;
 
 #[test]
@@ -13,4 +15,42 @@ fn the_first_seeds_find_no_fault() {
         answered += simulation.history.answered;
     }
     assert!(answered > 0, "no client was answered");
+}
+
+/// Runs a few short seeds whose gateways deliver what they hear so many times, by its number.
+fn deliver(times: fn(u64) -> usize) {
+    for number in 0..3 {
+        let plan = Plan::draw(number, [Feature::Gateways].into_iter().collect());
+        let mut simulation = Simulation::with_plan(number, Plan { fault_us: 2_000_000, ..plan });
+        let mut count = 0;
+        simulation.spoil_messages(Box::new(move |heard| {
+            count += 1;
+            let times = if heard == Heard::Gap { 1 } else { times(count) };
+            vec![heard; times]
+        }));
+        simulation.run();
+    }
+}
+
+#[test]
+fn subscribers_that_hear_each_message_once_pass() {
+    deliver(|_| 1);
+}
+
+#[test]
+#[should_panic(expected = "A6: the subscriber of gateway")]
+fn a_skipped_message_is_found() {
+    deliver(|number| usize::from(number != 3));
+}
+
+#[test]
+#[should_panic(expected = "A6: the subscriber of gateway")]
+fn a_doubled_message_is_found() {
+    deliver(|number| 1 + usize::from(number == 3));
+}
+
+#[test]
+#[should_panic(expected = "stays connected without")]
+fn a_subscriber_that_hears_nothing_is_found() {
+    deliver(|_| 0);
 }

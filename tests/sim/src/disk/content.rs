@@ -144,6 +144,11 @@ impl Content {
         });
     }
 
+    /// Whether `durable` has all that the kernel was given.
+    pub fn is_synced(&self) -> bool {
+        self.pending.is_empty() && self.pending_length <= self.durable.len() as u64
+    }
+
     /// What the disk holds once the kernel has written all that it was given.
     pub fn written(&self) -> Vec<u8> {
         let mut bytes = self.durable.clone();

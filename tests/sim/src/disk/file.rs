@@ -64,13 +64,15 @@ impl DiskFile for SimFile {
         state.fails(Failure::Read)?;
         let range = offset..offset + bytes.len() as u64;
         state.contents[self.content].is_readable(range, self.mode == Mode::Uncached)?;
+        let content = &state.contents[self.content];
         let uncached;
         let stored = match self.mode {
+            Mode::Uncached if state.journal.is_empty() && content.is_synced() => &content.durable,
             Mode::Uncached => {
                 uncached = state.stored(self.content);
                 &uncached
             }
-            _ => &state.contents[self.content].live,
+            _ => &content.live,
         };
         let found = stored.get(offset as usize..offset as usize + bytes.len());
         bytes.copy_from_slice(found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);

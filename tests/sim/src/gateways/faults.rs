@@ -108,6 +108,9 @@ impl Simulation {
             self.start_gateway(host, Some(origin));
             self.gateways.running.get_mut(&host).expect("it has started").fragile_until_us =
                 self.now_us() + FRAGILE_US;
+            if self.plan.group.is_some() {
+                continue; // the clients belong to the deployment
+            }
             self.disconnect(client);
             self.connect_to_gateway(client, host);
             self.queue.after(0, simulation::Event::ClientActs { client });

@@ -61,7 +61,8 @@ pub enum Event {
     Step {
         host: Host,
         life: u64,
-        event: gateway::Event,
+        /// An answer is large, and would set the size of all events.
+        event: Box<gateway::Event>,
     },
     /// A client subscribes, leaves or logs in.
     Visit,
@@ -87,7 +88,7 @@ struct Gateway {
 }
 
 pub struct Gateways {
-    hosts: Range<Host>,
+    pub hosts: Range<Host>,
     running: BTreeMap<Host, Gateway>,
     lives: u64,
     settings: Arc<Settings>,
@@ -136,7 +137,7 @@ impl Simulation {
             Event::Turn { host } => self.gateway_turn(host),
             Event::Step { host, life, event } => {
                 if self.gateways.process_of(host, life).is_some() {
-                    self.step_gateway(host, event);
+                    self.step_gateway(host, *event);
                     self.plan_gateway_turn(host);
                 }
             }
@@ -199,21 +200,27 @@ impl Simulation {
         self.gateways.hosts.clone().for_each(|host| self.stop_gateway(host));
     }
 
-    /// Returns whether the client has chosen a gateway, and that one runs.
-    pub fn connect_to_any_gateway(&mut self, client: usize) -> bool {
+    /// The gateway to which a client connects, unless it prefers a member.
+    pub fn choose_gateway(&mut self) -> Option<Host> {
         let host = self.gateways.draw_host();
-        self.gateways.random.chance(self.plan.gateways.clients_per_mille)
-            && self.connect_to_gateway(client, host)
+        let is_chosen = self.gateways.random.chance(self.plan.gateways.clients_per_mille);
+        (is_chosen && self.gateways.running.contains_key(&host)).then_some(host)
     }
 
-    fn connect_to_gateway(&mut self, client: usize, host: Host) -> bool {
-        let Some(Gateway { process, clients, .. }) = self.gateways.running.get_mut(&host) else {
-            return false;
-        };
+    /// Makes the next connection, and returns the life of the gateway's process, if one runs.
+    pub fn accept_at_gateway(&mut self, host: Host, is_readonly: bool) -> Option<u64> {
+        let Gateway { process, clients, .. } = self.gateways.running.get_mut(&host)?;
         self.connections_made += 1;
         clients.push(self.connections_made);
-        process.server.connect(clients.len() as u64, self.clients[client].reads_anywhere);
-        self.connections.insert(self.connections_made, (host, process.life, client));
+        process.server.connect(clients.len() as u64, is_readonly);
+        Some(process.life)
+    }
+
+    pub fn connect_to_gateway(&mut self, client: usize, host: Host) -> bool {
+        let Some(life) = self.accept_at_gateway(host, self.clients[client].reads_anywhere) else {
+            return false;
+        };
+        self.connections.insert(self.connections_made, (host, life, client));
         self.clients[client].connection = Some((self.connections_made, host));
         true
     }
@@ -361,7 +368,7 @@ impl Simulation {
         })
     }
 
-    fn why_unready(&self, host: Host) -> Option<String> {
+    pub fn why_unready(&self, host: Host) -> Option<String> {
         let Process { server, world, .. } = &self.gateways.running[&host].process;
         let reason = health::ready(&world.bridge.status()).err();
         let reason =

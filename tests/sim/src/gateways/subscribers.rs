@@ -8,10 +8,11 @@ use crate::network::Host;
 use crate::simulation::Simulation;
 use redisraft::model::status::State;
 use redisraft::model::tap::{Heard, Listens};
-use std::collections::BTreeSet;
 
 /// The committed messages in their order, each with the time of its commit.
 type Log = [(Vec<u8>, u64)];
+
+type Defect = Box<dyn FnMut(Heard) -> Vec<Heard>>;
 
 struct Subscriber {
     gateway: Host,
@@ -23,9 +24,9 @@ impl Subscriber {
     /// Checks what it has heard, and returns the first message that it still lacks.
     fn next_in<'l>(&self, log: &'l Log) -> Option<&'l [u8]> {
         let (earlier, owed) = log.split_at(log.partition_point(|(_, at_us)| *at_us <= self.since_us));
-        let earlier: BTreeSet<_> = earlier.iter().map(|(payload, _)| payload).collect();
+        let is_earlier = |heard: &&Vec<u8>| earlier.iter().rev().any(|(payload, _)| payload == *heard);
         let mut owed = owed.iter().map(|(payload, _)| &payload[..]);
-        for heard in self.heard.iter().skip_while(|heard| earlier.contains(heard)) {
+        for heard in self.heard.iter().skip_while(is_earlier) {
             let next = owed.next().unwrap_or(b"nothing");
             assert!(
                 heard == next,
@@ -44,6 +45,8 @@ impl Subscriber {
 pub(super) struct Subscribers {
     connected: Vec<Subscriber>,
     gone: Vec<Subscriber>,
+    /// For the controls: what the gateways deliver in the place of what they have heard.
+    defect: Option<Defect>,
 }
 
 impl Subscribers {
@@ -54,8 +57,15 @@ impl Subscribers {
         }
     }
 
-    /// As `src/redis/clients/gateway.rs` does.
     pub fn deliver(&mut self, gateway: Host, heard: Heard) {
+        match &mut self.defect {
+            Some(defect) => defect(heard).into_iter().for_each(|heard| self.pass_on(gateway, heard)),
+            None => self.pass_on(gateway, heard),
+        }
+    }
+
+    /// As `src/redis/clients/gateway.rs` does.
+    fn pass_on(&mut self, gateway: Host, heard: Heard) {
         match heard {
             Heard::Message { payload, .. } => {
                 for subscriber in self.connected.iter_mut().filter(|subscriber| subscriber.gateway == gateway)
@@ -93,6 +103,11 @@ impl Subscribers {
 }
 
 impl Simulation {
+    /// Gives all gateways a defect that the judge of their subscribers must find.
+    pub fn spoil_messages(&mut self, defect: Defect) {
+        self.gateways.subscribers.defect = Some(defect);
+    }
+
     /// Now and then all subscribers leave, so that the gateway stops asking for messages.
     pub(super) fn subscribe_or_leave(&mut self, gateway: Host) {
         let gateways = &mut self.gateways;

@@ -42,7 +42,7 @@ fn failure(cause: Cause) -> CallError {
 impl Simulation {
     /// The state machine takes the first end of a call, and ignores the others.
     fn end_call(&mut self, (host, life): End, number: u64, delay_us: u64, result: Result<Answer, CallError>) {
-        let event = gateway::Event::Answered { number, result };
+        let event = Box::new(gateway::Event::Answered { number, result });
         self.gateway_event_after(delay_us, Event::Step { host, life, event });
     }
 

@@ -1,9 +1,11 @@
 //! The clients of a deployment. They remember no slot, so they ask former owners too, and follow each `MOVED`.
+//! Some follow it to a gateway of the group that it names.
 
 use super::links::Caller;
 use super::{Deployment, Event, Place};
 use crate::client::Next;
 use crate::coverage;
+use crate::gateways::is_gateway;
 use crate::redis::{Delivery, Reply, Request};
 
 /// The mean time between two requests of a client while no slot is on its way.
@@ -15,7 +17,8 @@ impl Deployment {
             return;
         }
         let group = self.random.index(self.groups.len());
-        let anywhere = (group, self.random.index(self.groups[group].machines.len()));
+        let member = self.random.index(self.groups[group].machines.len());
+        let anywhere = self.or_gateway(client, (group, member));
         if self.clients[client].connection.is_none() && !self.connect(client, anywhere) {
             return self.think(client);
         }
@@ -23,6 +26,12 @@ impl Deployment {
         let requests =
             self.clients[client].ask(now_us, self.plan.pipeline, &mut self.workload, &mut self.random);
         self.send_requests(client, requests);
+    }
+
+    /// A client that does not read at followers may prefer a gateway of the member's group.
+    fn or_gateway(&mut self, client: usize, (group, member): Place) -> Place {
+        let gateway = self.groups[group].choose_gateway().filter(|_| !self.clients[client].reads_anywhere);
+        (group, gateway.unwrap_or(member))
     }
 
     pub(super) fn connect(&mut self, client: usize, to: Place) -> bool {
@@ -72,12 +81,17 @@ impl Deployment {
             }
             reply = Reply::decode(reply.encode().trim_end());
         }
+        let is_at_gateway = self.clients[client].connection.is_some_and(|(_, host)| is_gateway(host));
+        if is_at_gateway && matches!(reply, Reply::Moved { .. }) {
+            coverage::mark("client of a gateway sent to another group");
+        }
         match self.clients[client].receive(number, reply, self.queue.now_us(), &mut self.history) {
             Next::Wait => return,
             Next::Think if !self.clients[client].reads_anywhere || self.random.chance(700) => {}
             Next::Think | Next::Reconnect { address: None } => self.disconnect(client),
             Next::Reconnect { address: Some(address) } => {
-                self.connect(client, self.place_of(&address));
+                let place = self.or_gateway(client, self.place_of(&address));
+                self.connect(client, place);
                 return self.queue.after(1_000, Event::ClientActs { client });
             }
         }

@@ -1,8 +1,9 @@
 //! The course of a seed. After the faults all moves must end, another one must succeed, and every bundle is read.
 
 use super::desk::Job;
-use super::Deployment;
+use super::{Deployment, Place};
 use crate::client::Client;
+use crate::coverage;
 use crate::redis::{slot_of, Step, FIRST_TAGGED};
 use redisraft::model::settings::Settings;
 use redisraft::server::slots::{Map, COUNT};
@@ -23,6 +24,7 @@ impl Deployment {
         self.clients.push(Client::new());
         let from_us = self.now_us();
         self.converge(|it| it.unsettled().or_else(|| it.audit(from_us)));
+        self.judge_gateways();
         self.converge(|it| it.unsettled().or_else(|| it.groups.iter().find_map(|group| group.unfinished())));
         // The umpire knows that no two groups serve a slot, and that no foreign key outlives the sweep.
         let served: usize = self.umpire.maps().map(|map| map.served().len()).sum();
@@ -99,6 +101,36 @@ impl Deployment {
         if let Some(failed) = last(self).filter(|it| !it.left.is_empty()) {
             panic!("a move without faults has failed: {}", failed.message);
         }
+    }
+
+    /// Each gateway must say `ready`, and serve a read if its group has a bundle.
+    fn judge_gateways(&mut self) {
+        for group in 0..self.groups.len() {
+            for host in self.groups[group].gateways.hosts.clone() {
+                self.converge(|it| it.groups[group].why_unready(host));
+                let answered = self.history.answered;
+                self.converge(|it| it.read_through((group, host), answered));
+            }
+            self.groups[group].stop_gateways();
+            self.take_notices(group);
+        }
+    }
+
+    /// The last client reads until it is served. The history had `answered` replies when it began.
+    fn read_through(&mut self, gateway: Place, answered: u64) -> Option<String> {
+        if self.history.answered > answered {
+            coverage::mark("gateway served after the faults");
+            return None;
+        }
+        let (auditor, now_us) = (self.clients.len() - 1, self.now_us());
+        if !self.clients[auditor].is_waiting() {
+            let is_served = |bundle: &u32| self.umpire.server_of(slot_of(*bundle)) == Some(gateway.0);
+            let bundle = (FIRST_TAGGED..self.workload.bundles()).find(is_served)?;
+            self.connect(auditor, gateway);
+            let request = self.clients[auditor].send(bundle, Step::ReadAll, now_us, None);
+            self.send_requests(auditor, vec![request]);
+        }
+        Some(format!("the gateway at {gateway:?} has said that it is ready, and serves no command"))
     }
 
     /// The last client reads the bundles of one group after the other.

@@ -1,6 +1,7 @@
 //! The connections of clients and threads to the servers of any group. Each keeps its order, and what was sent arrives.
 
 use super::{Deployment, Event, Place};
+use crate::gateways::is_gateway;
 use crate::redis::{Delivery, Request};
 use crate::{coverage, simulation};
 
@@ -40,10 +41,15 @@ impl Deployment {
     pub(super) fn open(&mut self, caller: Caller, to: Place) -> Option<u64> {
         let is_readonly = matches!(caller, Caller::Client(client) if self.clients[client].reads_anywhere);
         let (link, cluster) = (self.number(), &mut self.groups[to.0]);
-        let process = cluster.machines[to.1].process.as_mut()?;
-        cluster.connections_made += 1;
-        let (connection, life) = (cluster.connections_made, process.life);
-        process.server.connect(connection, is_readonly);
+        let life = if is_gateway(to.1) {
+            cluster.accept_at_gateway(to.1, is_readonly)?
+        } else {
+            let process = cluster.machines[to.1].process.as_mut()?;
+            cluster.connections_made += 1;
+            process.server.connect(cluster.connections_made, is_readonly);
+            process.life
+        };
+        let connection = cluster.connections_made;
         cluster.visitors.links.insert(connection, link);
         self.links.insert(link, Link { caller, to, life, connection, there_us: 0, back_us: 0 });
         Some(link)

@@ -322,7 +322,10 @@ impl Server {
                 connection.reading = true;
                 return self.reads.ask(id, request, turn.now_us + LEADER_WAIT_US, turn.bridge);
             }
-            Elsewhere::Redirect(address) => Reply::Moved { address: address.to_string() },
+            Elsewhere::Redirect(address) => {
+                coverage::mark("client redirected");
+                Reply::Moved { address: address.to_string() }
+            }
             Elsewhere::Wait => {
                 connection.waiting = Some((request, turn.now_us + LEADER_WAIT_US));
                 return;

@@ -6,7 +6,8 @@ impl Server {
     pub fn become_gateway(&mut self) {
         self.roles.stand_by();
         self.users.is_of_gateway = true;
-        // `gateways/subscribers.rs` has the subscribers.
+        self.group = Default::default(); // the leader checks the slots
+                                         // `gateways/subscribers.rs` has the subscribers.
         (self.subscriber, self.restoring, self.maxmemory) = (None, None, None);
         (self.expire_at_us, self.ping_at_us) = (u64::MAX, u64::MAX);
     }

@@ -116,7 +116,7 @@ impl Server {
         self.write_to(.., moment, turn);
         self.subscriber.iter_mut().for_each(|subscriber| subscriber.write(&mut self.gate, moment));
         let (kept, connections) =
-            (self.gate.kept_bytes(), self.connections.len() + self.subscriber.iter().len());
+            (self.gate.kept_bytes(), self.connections.keys().len() + self.subscriber.iter().len());
         assert!(kept <= self.limits.total(connections), "B5: the gate keeps {kept} bytes");
     }
 
@@ -145,7 +145,9 @@ impl Server {
     fn write_to(&mut self, ids: impl RangeBounds<u64>, moment: Moment, turn: &mut Turn) {
         // The server protects the caller of a slow script.
         let protected = self.script.as_ref().map(|script| script.caller);
-        for (id, connection) in self.connections.range_mut(ids).filter(|(id, _)| Some(**id) != protected) {
+        for (id, connection) in
+            self.connections.iter_mut().filter(|(id, _)| ids.contains(*id) && Some(**id) != protected)
+        {
             let output = &mut connection.output;
             let room = if output.unread_until_us > turn.now_us { 0 } else { SOCKET_BYTES };
             while output.can_write() {

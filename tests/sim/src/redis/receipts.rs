@@ -120,8 +120,11 @@ impl Server {
 
     pub(super) fn log_receipts(&mut self, turn: &mut Turn) {
         self.forwarding(turn, |all, host| all.nodes.end_turn(host));
-        let nodes = self.connections.iter().filter(|(id, _)| self.proxy.forwarding.nodes.has(**id));
-        turn.outcome.unlogged.extend(nodes.filter_map(|(_, one)| one.postponed_request()));
+        for (id, connection) in self.connections.iter() {
+            if let Some(request) = connection.postponed_request() {
+                turn.outcome.unlogged.extend(self.proxy.forwarding.nodes.has(*id).then_some(request));
+            }
+        }
     }
 
     /// A connection to the leader is lost with a batch of this client.

@@ -54,7 +54,7 @@ impl Server {
             }
             ToMain::Logged(logged) => self.take_logged(logged, turn),
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
-            ToMain::Heard(heard) => turn.outcome.heard.extend(heard),
+            ToMain::Heard(heard) => self.hear(heard, turn),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);

@@ -26,6 +26,7 @@ use crate::links::{CaptureStage, Links};
 use crate::plan::{Habits, Inability, Plan};
 use crate::process::RaftEvent;
 use crate::random::Random;
+use crate::small_map::SmallMap;
 use redisraft::model::bridge::{Answer, Bridge, Ticket};
 use redisraft::model::tap::Heard;
 use redisraft::server::clients::Clients;
@@ -199,6 +200,8 @@ pub struct Server {
     /// Draws what [`Habits`] brings.
     pub(super) random: Random,
     pub subscriber: Option<Subscriber>,
+    /// The feature `gaps` is on.
+    pub(super) heeds_gaps: bool,
     pub(super) maxmemory: Option<Maxmemory>,
     pub(super) script: Option<Script>,
     /// The turn can be interrupted at this point.
@@ -212,7 +215,7 @@ pub struct Server {
     pub(super) freed_output: BTreeMap<u64, Output>,
     /// PSYNC names the stream; else it asks for everything.
     pub(super) has_history: bool,
-    pub(super) connections: BTreeMap<u64, Connection>,
+    pub(super) connections: SmallMap<u64, Connection>,
     pub(super) limits: Limits,
     /// The sockets that are full, each with the time at which it has room again.
     pub(super) full: BTreeMap<Socket, u64>,
@@ -290,6 +293,7 @@ impl Server {
                 .has(Feature::Eviction)
                 .then(|| Maxmemory::draw(Random::new(random.clone().draw(), 111))),
             subscriber: plan.has(Feature::Messages).then(Subscriber::default),
+            heeds_gaps: plan.has(Feature::Gaps),
             script: None,
             may_be_slow: false,
             pause: None,
@@ -297,7 +301,7 @@ impl Server {
             freed: Vec::new(),
             freed_output: BTreeMap::new(),
             has_history,
-            connections: BTreeMap::new(),
+            connections: SmallMap::default(),
             limits,
             full: BTreeMap::new(),
             runs_natively: random.chance(700),
@@ -354,9 +358,8 @@ impl Server {
         self.tickets
     }
 
-    /// As on a witness.
-    pub fn never_forward(&mut self) {
-        self.habits.proxies = false;
+    pub fn set_forwards(&mut self, forwards: bool) {
+        self.habits.proxies = forwards;
     }
 
     pub fn gate_is_open(&self) -> bool {
@@ -592,7 +595,8 @@ impl Server {
 
     pub(super) fn serve_clients(&mut self, turn: &mut Turn) {
         let paused = self.is_paused();
-        let ids: Vec<u64> = self.connections.keys().copied().filter(|_| !paused).collect();
+        let asking = self.connections.iter().filter(|(_, one)| !paused && !one.inbox.is_empty());
+        let ids: Vec<u64> = asking.map(|(id, _)| *id).collect();
         for id in ids {
             // A pipeline that was read is executed to its end, even if its first command holds the client.
             let Some(Connection { inbox, output, .. }) = self.connections.get(&id) else { continue };

@@ -72,13 +72,13 @@ impl Stream {
     }
 
     fn put(&mut self, db: u32, words: &[&[u8]]) {
-        let mut bytes = Vec::new();
+        let before = self.backlog.len();
         if self.db != Some(db) {
             self.db = Some(db);
-            resp::encode_command(&mut bytes, &[b"SELECT", db.to_string().as_bytes()]);
+            resp::encode_command(&mut self.backlog, &[b"SELECT", db.to_string().as_bytes()]);
         }
-        resp::encode_command(&mut bytes, words);
-        self.proxy(&bytes);
+        resp::encode_command(&mut self.backlog, words);
+        self.offset += (self.backlog.len() - before) as u64;
     }
 
     /// `RAFT.MARK`, as the module writes it.

@@ -6,6 +6,7 @@ use super::output::client;
 use super::server::{Server, Turn};
 use crate::coverage;
 use crate::messages::payload_of;
+use redisraft::model::tap::Heard;
 use redisraft::resp;
 use redisraft::server::dispatch::Admits;
 use redisraft::server::gate::{Gate, Hears, Message, Moment, Origin, Sent, Shows, Socket, Written};
@@ -110,6 +111,18 @@ impl Server {
                 self.publish(&payload, false);
             }
         }
+    }
+
+    /// As `src/redis/clients/gateway.rs` does. The subscribers of a gateway are outside its server.
+    pub(super) fn hear(&mut self, heard: Vec<Heard>, turn: &mut Turn) {
+        if self.heeds_gaps && !self.users.is_of_gateway && heard.contains(&Heard::Gap) {
+            coverage::mark("member told of a gap");
+            if self.subscriber.as_ref().is_some_and(|subscriber| subscriber.is_connected) {
+                self.close_socket(SUBSCRIBER);
+                self.subscriber.iter_mut().for_each(Subscriber::disconnect);
+            }
+        }
+        turn.outcome.heard.extend(heard);
     }
 
     /// A step has been executed.
