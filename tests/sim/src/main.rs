@@ -1,15 +1,14 @@
 //! The command line. Seeds run in worker processes, one per core, so a seed that aborts does not end the run.
 
-mod allocator;
-
 use clap::Parser;
 use redisraft_sim::features::{Choice, Feature, Features};
 use redisraft_sim::runner::{self, Run};
 use std::process::ExitCode;
 use std::time::Duration;
 
+/// A seed is millions of small things that are made and dropped: a sixth of its time is spent in glibc's allocator.
 #[global_allocator]
-static ALLOCATOR: allocator::Recycling = allocator::Recycling;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Simulates clusters, one for each seed, and judges them.
 #[derive(Parser)]
@@ -77,7 +76,6 @@ fn choice(arguments: &Arguments) -> Result<Choice, String> {
 }
 
 fn main() -> ExitCode {
-    allocator::recycle_on_this_thread();
     execute(Arguments::parse()).unwrap_or_else(|error| {
         eprintln!("sim: {error}");
         ExitCode::from(2)
