@@ -92,7 +92,8 @@ impl Node {
     /// Whether it has said that the snapshot which a fault has damaged is damaged.
     fn blames_snapshot(&self) -> bool {
         let names_one = |line: &str| self.damaged_snapshots.iter().any(|name| line.contains(name));
-        self.server.log_tail(100).lines().any(|line| names_one(line) && line.contains("damaged"))
+        // Not `log_tail`, which shows the report of an earlier crash if there is one.
+        self.server.log_text().lines().rev().take(100).any(|line| names_one(line) && line.contains("damaged"))
     }
 }
 
