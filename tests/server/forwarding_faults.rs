@@ -210,3 +210,23 @@ fn a_reset_connection_to_a_living_leader_costs_no_reply() {
         assert_eq!(producer.run("LLEN doomed").integer(), 0);
     }
 }
+
+/// The leader executes the write and frees its connection in one turn, so the reply is never written to the socket.
+#[test]
+fn a_connection_that_is_killed_right_after_its_write_costs_no_reply() {
+    let _serial = serial(seconds(180));
+    let mut cluster = forwarding(Options { size: 1, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()));
+    let (mut client, mut admin) = (gateway.connect(), cluster.connect(0));
+    for round in 1..=3 {
+        assert_eq!(client.run("INCR n").integer(), 2 * round - 1);
+        cluster.server(0).pause();
+        client.send(&["INCR", "n"]).unwrap();
+        wait_outstanding(&gateway, 1);
+        std::thread::sleep(Duration::from_millis(50));
+        admin.send(&["CLIENT", "KILL", "TYPE", "normal"]).unwrap();
+        cluster.server(0).resume();
+        assert!(admin.receive().unwrap().integer() > 0);
+        assert_eq!(client.receive().unwrap().integer(), 2 * round);
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::hooks::socket_of;
 use super::{with_gate, Client};
+use crate::redis::sys::api::{client_list, Ctx};
 use crate::server::gate;
 
 /// Returns the client as the gate knows it. One whose output cannot be held is disconnected before its command runs.
@@ -55,7 +56,11 @@ pub fn bytes_in_socket(id: u64) -> usize {
 
 /// Makes the server write some of the client's output now, for a receipt.
 pub fn flush(id: u64) {
-    Client::with(id, |client| {
+    if !can_flush(id) {
+        return;
+    }
+    // SAFETY: checked above.
+    Client::with(id, |client| unsafe {
         client.flush();
         if let Some(own) = client.has_replies().then(|| at_gate(client)).flatten() {
             with_gate(|gate| gate.begin_flush(own));
@@ -63,6 +68,16 @@ pub fn flush(id: u64) {
             with_gate(|gate| gate.end_flush(own));
         }
     });
+}
+
+/// The server must not close a client again that it is freeing. It would after a write that fails, which a diverted write
+/// never does, and after the last reply to a client with the flag `c`.
+fn can_flush(id: u64) -> bool {
+    let leaving = Client::with(id, |client| client.is_leaving().then(|| client.connection().fd())).flatten();
+    leaving.is_none_or(|socket| {
+        super::copies().is_diverted(socket)
+            && client_list::one(Ctx::lasting(), id).is_some_and(|client| !client.flags.contains('c'))
+    })
 }
 
 /// Lets [`flush`] work for the client whose command runs, for as long as it is connected.

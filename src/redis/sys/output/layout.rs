@@ -495,8 +495,11 @@ impl<'a> Client<'a> {
     }
 
     /// Writes some of the client's output now, unless the client belongs to a thread of Redis 8.
-    pub(super) fn flush(self) {
-        if self.thread().is_some() || self.is_leaving() {
+    ///
+    /// # Safety
+    /// If the client [`Client::is_leaving`], the write must not make the server close it.
+    pub(super) unsafe fn flush(self) {
+        if self.thread().is_some() {
             return;
         }
         // SAFETY: no thread uses the client, and the server frees it only later if the write fails.

@@ -82,6 +82,10 @@ impl Issuer {
         while must_flush && written < LONG_BATCH_BYTES && host.is(Fact::HasReplies(self.client)) {
             host.carry_out(Effect::Flush(self.client));
             if std::mem::replace(&mut written, host.copies().length(socket)) == written {
+                // After a failed write the server drops all further replies, so no receipt could have the next one.
+                if host.is(Fact::HasHungUp(self.client)) {
+                    return LONG_BATCH_BYTES;
+                }
                 break;
             }
         }
