@@ -353,3 +353,19 @@ fn one_broken_handshake_does_not_keep_other_clients_from_the_leader() {
     server.send(b"+OK\r\n");
     assert_eq!(outcome(&mut node, 2), reply("+OK\r\n"));
 }
+
+#[test]
+fn a_handshake_gets_more_time_while_the_server_answers_other_connections() {
+    let (connect_timeout, (listener, address)) = (Duration::from_secs(2), listen());
+    let mut node = Node::patient(1, connect_timeout);
+    node.links.forward(request(1, 1, &address));
+    let mut served = admit(&listener, &mut node);
+    node.links.forward(request(2, 2, &address));
+    let late = Instant::now() + connect_timeout + Duration::from_millis(100);
+    answer(&mut node, &mut served, "+OK\r\n");
+    assert_eq!(outcome(&mut node, 1), reply("+OK\r\n"));
+    run(&mut [&mut node], |_| Instant::now() > late);
+    let mut waiting = admit(&listener, &mut node);
+    answer(&mut node, &mut waiting, "+OK\r\n");
+    assert_eq!(outcome(&mut node, 2), reply("+OK\r\n"));
+}

@@ -44,6 +44,9 @@ pub const ONLY_FOR_NODES: &str = "ERR RAFT.FORWARD is for the nodes of this clus
 const REST: Duration = Duration::from_millis(100);
 /// A connection that breaks in its handshake says little about the others. The address has failed after so many in a row.
 const MAX_BROKEN_HANDSHAKES: usize = MAX_FORWARDS_OPENING;
+/// A handshake gets the connection timeout up to so many more times, if the server answers other connections meanwhile.
+/// A server accepts one TLS connection in each turn of its event loop, and a new attempt would go to the end of that queue.
+const MAX_EXTENSIONS: u8 = 3;
 
 /// A batch of commands of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +127,8 @@ pub(super) struct Forwarder {
     resting: Option<(String, Instant, String)>,
     /// The handshakes that have failed since a connection last carried commands.
     broken_handshakes: usize,
+    /// When a batch was last answered.
+    answered_at: Option<Instant>,
     /// The latest term that this server knows of.
     term: u64,
     pub connect_timeout: Duration,
@@ -140,6 +145,7 @@ struct Connection {
     question: Option<u64>,
     session: Session,
     deadline: Instant,
+    extensions: u8,
 }
 
 impl Connection {
@@ -166,6 +172,7 @@ impl Forwarder {
             questions: HashMap::new(),
             resting: None,
             broken_handshakes: 0,
+            answered_at: None,
             term: 0,
             connect_timeout,
         }
@@ -223,6 +230,7 @@ impl Forwarder {
             question: None,
             session: Session::new(request),
             deadline,
+            extensions: 0,
         };
         self.connections.insert(client, connection);
         self.queued.insert(self.last_connection, client);
@@ -320,6 +328,9 @@ impl Forwarder {
         let is_late = |client: &&u64| self.connections[client].deadline <= now;
         let late: Vec<u64> = self.opening.iter().filter(is_late).copied().collect();
         for client in late {
+            if self.extend_deadline(client, now) {
+                continue;
+            }
             let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
             match self.connections.get(&client).and_then(|connection| connection.question) {
                 Some(_) => self.connect_or_fail(client, format!("the resolver gave {reason}"), reactor, now),
@@ -332,6 +343,19 @@ impl Forwarder {
             }
         }
         self.open_next(reactor, now);
+    }
+
+    /// Returns whether a late handshake gets more time: see [`MAX_EXTENSIONS`].
+    fn extend_deadline(&mut self, client: u64, now: Instant) -> bool {
+        let Some(connection) = self.connections.get_mut(&client) else { return false };
+        let is_extended = connection.session.step != Step::Connection
+            && connection.extensions < MAX_EXTENSIONS
+            && self.answered_at.is_some_and(|at| connection.deadline < at + self.connect_timeout);
+        if is_extended {
+            (connection.deadline, connection.extensions) =
+                (now + self.connect_timeout, connection.extensions + 1);
+        }
+        is_extended
     }
 
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
@@ -426,6 +450,7 @@ impl Forwarder {
         let Some(identity) = &self.identity else {
             return self.give_up(client, Failure::Broken("this node is no member".into()), reactor);
         };
+        let was_waiting = connection.session.step == Step::Reply;
         let done = step(&mut connection.session, identity, reactor);
         match connection.session.step {
             Step::Reply | Step::Command => {
@@ -435,6 +460,9 @@ impl Forwarder {
             _ => drop(self.opening.insert(client)),
         }
         let now = Instant::now();
+        if was_waiting && connection.session.step == Step::Command {
+            self.answered_at = Some(now);
+        }
         if let Err(failure) = done {
             self.fail(client, failure, reactor, now);
         }
