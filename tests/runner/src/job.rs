@@ -54,7 +54,8 @@ impl Job {
     pub fn run(&self, logs: &Path) -> io::Result<Outcome> {
         let log = logs.join(format!("{}.log", self.name().replace("::", ".").replace(' ', ".")));
         let niceness = if self.part.share == Share::Idle { "19" } else { "0" };
-        let line = format!("export REDIS_SERVER=\"$(server_of {})\"; {}", self.part.server, self.line);
+        let server = if self.part.needs.contains(&"servers") { self.part.server } else { "installed" };
+        let line = format!("export REDIS_SERVER=\"$(server_of {server})\"; {}", self.line);
         let started = Instant::now();
         let ended = Command::new("nice")
             .args(["-n", niceness, "bash", "-c", TIMED, "bash", &line])

@@ -10,7 +10,8 @@ pub struct Part {
     /// Parts that must have passed before this one starts. They stand earlier in the list.
     pub needs: &'static [&'static str],
     pub share: Share,
-    /// The server in `REDIS_SERVER`: one of `scripts/servers.sh`, or `installed`.
+    /// The server in `REDIS_SERVER`: one of `scripts/servers.sh`, or `installed`. A part that does not wait for the
+    /// part `servers` always gets the installed one.
     pub server: &'static str,
     pub work: Work,
 }
@@ -109,7 +110,7 @@ pub const ALL: &[Part] = &[
     tests("server-valkey", "server", &[ON_EACH_SERVER, ON_VALKEY]).on("valkey-9.1"),
     tests("server-installed", "server", &[ON_EACH_SERVER, ON_INSTALLED]).on("installed"),
     idle("seeds", r#""$BUILT/sim" --seeds 0..330 --kept tests/sim/seeds.txt"#).after(BUILD),
-    idle("unit", UNIT_TESTS).on("installed").after(BUILD),
+    idle("unit", UNIT_TESTS).after(BUILD),
     idle("doc-tests", "cargo_test --doc").after(BUILD),
     idle("clippy", "lint_rust").after(BUILD),
     idle("seeds-twice", r#""$BUILT/sim" --seeds 0..15 --twice"#).after(BUILD),
@@ -125,10 +126,8 @@ pub const LINTS: &[Part] = &[
 
 pub const QUICK: &[Part] = &[
     FORMAT,
-    command("unit", 2, "cargo_test --lib --test tidy --test transcripts --test seeds").on("installed"),
-    command("failover", 1, "cargo_test --test server failover::killing_the_leader")
-        .on("installed")
-        .after(&["unit"]),
+    command("unit", 2, "cargo_test --lib --test tidy --test transcripts --test seeds"),
+    command("failover", 1, "cargo_test --test server failover::killing_the_leader").after(&["unit"]),
 ];
 
 /// The parts with these names, and the parts that they need.
