@@ -82,6 +82,8 @@ fn gateway_is_not_ready_while_the_leaders_port_is_closed_or_the_leader_is_full()
     // With the long timeout the gateway keeps its tap, which the full member would not let in again.
     let gateway = Server::start(gateway_of(member.port()).module_argument("election-timeout=10000"));
     wait_obstacle(&gateway, &format!("at 127.0.0.1:{port}, cannot be reached: Connection refused"));
+    // While this command waits, the gateway has its first logins confirmed. That needs a second connection to the member.
+    wait_reply(&gateway, "GET k", "CLUSTERDOWN No raft leader serves this gateway");
 
     let mut admin = member.connect();
     assert!(admin.run("CONFIG SET maxclients 1").is_ok());
