@@ -84,25 +84,33 @@ fn an_endless_script_is_not_sent_again_after_shutdown_nosave() {
 #[test]
 fn a_command_that_crashes_the_leader_costs_one_node() {
     let _serial = serial(seconds(180));
-    let (cluster, _gateway, mut client) = behind_gateway("--crash-memcheck-enabled no");
-    limit_memory(&cluster);
-    client.send(&TOO_LARGE).unwrap();
-    assert_refused(&mut client, STOPPED_LEADER);
+    // A report that runs out of memory itself is like none.
+    for has_report in ["yes", "no"] {
+        let (cluster, _gateway, mut client) = behind_gateway(&format!("--crash-log-enabled {has_report}"));
+        limit_memory(&cluster);
+        client.send(&TOO_LARGE).unwrap();
+        assert_refused(&mut client, STOPPED_LEADER);
+    }
 }
 
 #[test]
 fn a_command_that_kills_leaders_without_a_word_is_not_sent_to_a_third() {
     let _serial = serial(seconds(180));
-    let (mut cluster, _gateway, mut client) = behind_gateway("--crash-log-enabled no");
-    limit_memory(&cluster);
-    client.send(&TOO_LARGE).unwrap();
-    let mut dead = Vec::new();
-    wait_for("two deaths", PATIENCE, || {
-        dead = (0..3).filter(|node| cluster.server(*node).has_exited()).collect();
-        dead.len() == 2
-    });
-    cluster.server(dead[1]).wait_exit();
-    cluster.restart(dead[1]);
+    let (mut cluster, _gateway, mut client) = behind_gateway("--busy-reply-threshold 100");
+    (0..3).for_each(|node| assert!(cluster.connect(node).run("CONFIG SET raft.main-stall-limit 0").is_ok()));
+    client.send(&ENDLESS).unwrap();
+    let mut busy = None;
+    for _ in 0..2 {
+        wait_for("a leader to run the script", PATIENCE, || {
+            busy = cluster
+                .running()
+                .into_iter()
+                .find(|node| cluster.connect(*node).run("PING").is_error("BUSY"));
+            busy.is_some()
+        });
+        cluster.kill(busy.unwrap());
+    }
+    cluster.restart(busy.unwrap());
     assert_refused(&mut client, LOST_LEADERS);
 }
 

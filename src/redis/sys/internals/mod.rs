@@ -22,6 +22,7 @@
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/guests.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
+//! | `../process/crash.rs` | `zmalloc_set_oom_handler`, `redisOutOfMemoryHandler`, `serverOutOfMemoryHandler` | |
 //!
 //! These pointers into the server are kept beyond one callback. Clients and users are otherwise kept by id or name.
 //!

@@ -7,17 +7,19 @@
 //! | cause of the crash | how the module learns of it |
 //! |---|---|
 //! | a signal, including that of `abort` in this module or a library | the handler here, which then calls the server's own |
-//! | an assertion, a panic or lack of memory in the server's own code | the report's `INFO` callback: after the log line, stacks and client list, before the memory test |
+//! | lack of memory | the allocator's handler here, because the report may run out of memory too |
+//! | an assertion or a panic in the server's own code | the report's `INFO` callback: after the log line, stacks and client list, before the memory test |
 //!
-//! In the second case the node's memory is intact until that callback, and its threads run as if the server had only
-//! stalled. Without a report (`crash-log-enabled no`) the process ends at once in both cases.
+//! In the last case the node's memory is intact until that callback, and its threads run as if the server had only
+//! stalled. Without a report (`crash-log-enabled no`) the process ends at once in all cases.
 
 use crate::halt;
-use crate::redis::sys::internals::symbols;
+use crate::redis::sys::internals::{function, symbols};
 use crate::redis::sys::output::blame;
 use crate::redis::sys::process::{open_files, signals};
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
+use std::sync::OnceLock;
 
 /// How long to wait for work in progress: a batch of the log, or a turn of the raft thread. If the disk hangs for
 /// longer, the process cannot exit either.
@@ -42,9 +44,16 @@ static FORMER: [Former; SIGNALS.len()] =
 /// The server's process id. The crash of a forked child must not stop the node.
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 
+/// Gets the size of an allocation that has failed, and ends the process.
+type OutOfMemory = unsafe extern "C" fn(usize);
+static FORMER_OUT_OF_MEMORY: OnceLock<OutOfMemory> = OnceLock::new();
+
 /// Installs a handler in front of the server's own. Call this again whenever the server sets or removes its handlers.
 pub fn install() {
     PROCESS.store(std::process::id(), Ordering::SeqCst);
+    if handle_lack_of_memory().is_err() {
+        log::warn!("this server hides the handler of its allocator: a forwarded command that exhausts the memory may end two nodes");
+    }
     for (signal, former) in SIGNALS.into_iter().zip(&FORMER) {
         // SAFETY: the calls read and write plain local structures, which are valid when zeroed. The handler is
         // async-signal-safe.
@@ -69,6 +78,23 @@ pub fn install() {
             }
         }
     }
+}
+
+fn handle_lack_of_memory() -> Result<(), String> {
+    // SAFETY: these are the signatures in all servers. A server sets its own handler once, before it loads any module.
+    unsafe {
+        let former =
+            function(c"redisOutOfMemoryHandler").or_else(|_| function(c"serverOutOfMemoryHandler"))?;
+        FORMER_OUT_OF_MEMORY.get_or_init(|| former);
+        function::<unsafe extern "C" fn(OutOfMemory)>(c"zmalloc_set_oom_handler")?(on_out_of_memory);
+    }
+    Ok(())
+}
+
+extern "C" fn on_out_of_memory(bytes: usize) {
+    stop_node();
+    // SAFETY: the allocator would have made this call.
+    unsafe { FORMER_OUT_OF_MEMORY.get().expect("it is set before this handler")(bytes) }
 }
 
 /// # Safety
