@@ -102,10 +102,9 @@ fn a_command_that_kills_leaders_without_a_word_is_not_sent_to_a_third() {
     let mut busy = None;
     for _ in 0..2 {
         wait_for("a leader to run the script", PATIENCE, || {
-            busy = cluster
-                .running()
-                .into_iter()
-                .find(|node| cluster.connect(*node).run("PING").is_error("BUSY"));
+            busy = cluster.running().into_iter().find(|node| {
+                cluster.connect(*node).call(&["PING"]).is_ok_and(|reply| reply.is_error("BUSY"))
+            });
             busy.is_some()
         });
         cluster.kill(busy.unwrap());
