@@ -120,3 +120,14 @@ fn slow_connecting_uses_up_the_wait_only_after_the_connection_timeout() {
         assert_eq!((server.sent(), server.output().starts_with('-')), (vec![1, 1], is_refused));
     }
 }
+
+#[test]
+fn a_half_closed_client_keeps_a_write_that_is_sent_back_behind_long_replies() {
+    let mut server = Server { has_hung_up: true, ..Server::after(&["GET a", "INCR b"]) };
+    let reply = format!("+{}\r\n", "x".repeat(copies::SHORT_BATCH_BYTES));
+    server.report(BatchOutcome::Replies(vec![reply.into()]));
+    server.report(redirected());
+    assert_eq!((server.sent(), server.reason), (vec![2, 1], None));
+    server.report(redirected());
+    assert_eq!(server.reason, Some(Disconnect::HungUp), "the leader has another reason now");
+}
