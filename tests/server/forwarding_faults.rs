@@ -84,7 +84,7 @@ fn an_endless_script_is_not_sent_again_after_shutdown_nosave() {
 #[test]
 fn a_command_that_crashes_the_leader_costs_one_node() {
     let _serial = serial(seconds(180));
-    // A report that runs out of memory itself is like none.
+    // The case without a crash report stands for a report that runs out of memory before it calls the module.
     for has_report in ["yes", "no"] {
         let (cluster, _gateway, mut client) = behind_gateway(&format!("--crash-log-enabled {has_report}"));
         limit_memory(&cluster);

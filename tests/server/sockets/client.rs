@@ -67,7 +67,7 @@ pub struct Client {
     sent: usize,
     /// What has arrived and is not handed out yet.
     received: Vec<u8>,
-    /// The buffer of each read.
+    /// Reused by all reads, because clearing a new buffer each time is slow.
     chunk: Vec<u8>,
     is_closed: bool,
     /// A write has failed.

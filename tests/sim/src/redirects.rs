@@ -9,7 +9,7 @@ use crate::simulation::{Event, Simulation};
 use redisraft::model::settings::Settings;
 use std::sync::Arc;
 
-/// The purpose of this feature's random stream.
+/// Selects a random stream of this feature's own, so that its draws do not change those of other features.
 const SWITCH: u64 = 520;
 
 impl Simulation {

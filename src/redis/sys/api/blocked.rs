@@ -136,7 +136,7 @@ unsafe extern "C" fn resume(ctx: *mut RedisModuleCtx, argv: Argv, argc: c_int) -
 }
 
 /// # Safety
-/// The server calls this once, with its lock. `woken` comes from a `Box<Woken>`.
+/// The server calls this once, while it holds its global lock. `woken` comes from a `Box<Woken>`.
 unsafe extern "C" fn finish(_: *mut RedisModuleCtx, woken: *mut c_void) {
     lock::enter();
     let woken = Box::from_raw(woken.cast::<Woken>());
@@ -148,7 +148,7 @@ unsafe extern "C" fn finish(_: *mut RedisModuleCtx, woken: *mut c_void) {
 /// The server wants a client that has left to be unblocked all the same.
 ///
 /// # Safety
-/// The server calls this with its lock.
+/// The server calls this while it holds its global lock.
 unsafe extern "C" fn disconnected(_: *mut RedisModuleCtx, pointer: *mut RedisModuleBlockedClient) {
     lock::enter();
     let number = table().waits.get(&pointer).map(|(number, _)| *number);

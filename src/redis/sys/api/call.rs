@@ -128,7 +128,7 @@ impl CallReply<'_> {
     /// Calls `answered` with the real reply of a promise.
     pub fn then(self, answered: impl FnOnce(CallReply) + 'static) {
         /// # Safety
-        /// The server calls this once, with its lock. `data` comes from a `Box<Answered>`. `reply` is ours to free.
+        /// The server calls this once, while it holds its global lock. `data` comes from a `Box<Answered>`. `reply` is ours to free.
         unsafe extern "C" fn call_back(
             _: *mut RedisModuleCtx,
             reply: *mut RedisModuleCallReply,

@@ -12,7 +12,7 @@ pub struct Child<'c> {
 /// itself. Returns the child's process id.
 pub fn spawn<F: FnOnce() + 'static>(ctx: &Ctx, work: impl FnOnce(&Child) -> bool, done: F) -> Option<i32> {
     /// # Safety
-    /// The server calls this once, with its lock. `done` comes from a `Box<F>`.
+    /// The server calls this once, while it holds its global lock. `done` comes from a `Box<F>`.
     unsafe extern "C" fn call_back<F: FnOnce()>(_: c_int, _: c_int, done: *mut c_void) {
         lock::enter();
         Box::from_raw(done.cast::<F>())();

@@ -72,7 +72,7 @@ fn wake_for(ctx: &Ctx, key: (Instant, u64)) {
 /// Runs `call` by a timer of the server, in a context of its own.
 pub fn by_the_server<F: FnOnce(&Ctx) + 'static>(ctx: &Ctx, pause_ms: i64, call: F) {
     /// # Safety
-    /// The server calls this once, with its lock. `call` comes from a `Box<F>`.
+    /// The server calls this once, while it holds its global lock. `call` comes from a `Box<F>`.
     unsafe extern "C" fn call_back<F: FnOnce(&Ctx)>(ctx: *mut RedisModuleCtx, call: *mut c_void) {
         Box::from_raw(call.cast::<F>())(Ctx::enter(ctx));
     }
@@ -90,7 +90,7 @@ pub fn by_the_server<F: FnOnce(&Ctx) + 'static>(ctx: &Ctx, pause_ms: i64, call: 
 /// Makes the event loop turn again at once, and runs `call` in that turn.
 pub fn next_turn<F: FnOnce() + 'static>(call: F) {
     /// # Safety
-    /// The server calls this once, with its lock. `call` comes from a `Box<F>`.
+    /// The server calls this once, while it holds its global lock. `call` comes from a `Box<F>`.
     unsafe extern "C" fn call_back<F: FnOnce()>(call: *mut c_void) {
         lock::enter();
         Box::from_raw(call.cast::<F>())();

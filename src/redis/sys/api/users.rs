@@ -147,7 +147,7 @@ impl Ctx {
     /// is called when the client next changes its user, or disconnects.
     pub fn become_user<F: FnOnce() + 'static>(&self, name: &[u8], changed: F) -> bool {
         /// # Safety
-        /// The server calls this once, with its lock. `changed` comes from a `Box<F>`.
+        /// The server calls this once, while it holds its global lock. `changed` comes from a `Box<F>`.
         unsafe extern "C" fn call_back<F: FnOnce()>(_: u64, changed: *mut c_void) {
             lock::enter();
             Box::from_raw(changed.cast::<F>())();

@@ -121,7 +121,7 @@ pub fn load(ctx: &Ctx) -> bool {
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock.
+/// The server calls this for a config of [`register`], while it holds its global lock.
 unsafe extern "C" fn get_number<C: Configs>(_: *const c_char, position: *mut c_void) -> c_longlong {
     lock::enter();
     match C::get(position as usize) {
@@ -133,13 +133,13 @@ unsafe extern "C" fn get_number<C: Configs>(_: *const c_char, position: *mut c_v
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock.
+/// The server calls this for a config of [`register`], while it holds its global lock.
 unsafe extern "C" fn get_int<C: Configs>(name: *const c_char, position: *mut c_void) -> c_int {
     get_number::<C>(name, position) as c_int
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock.
+/// The server calls this for a config of [`register`], while it holds its global lock.
 unsafe extern "C" fn get_text<C: Configs>(_: *const c_char, position: *mut c_void) -> *mut RedisModuleString {
     /// The last string of each config: the server copies it, but never frees it.
     static GIVEN: Locked<RefCell<HashMap<usize, OwnedStr>>> = Locked::new();
@@ -151,7 +151,7 @@ unsafe extern "C" fn get_text<C: Configs>(_: *const c_char, position: *mut c_voi
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
+/// The server calls this for a config of [`register`], while it holds its global lock. `error` is null or writable.
 unsafe extern "C" fn set_bool<C: Configs>(
     _: *const c_char,
     value: c_int,
@@ -164,7 +164,7 @@ unsafe extern "C" fn set_bool<C: Configs>(
 /// The server has checked the range, which has no negative numbers.
 ///
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
+/// The server calls this for a config of [`register`], while it holds its global lock. `error` is null or writable.
 unsafe extern "C" fn set_number<C: Configs>(
     _: *const c_char,
     value: c_longlong,
@@ -175,7 +175,7 @@ unsafe extern "C" fn set_number<C: Configs>(
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
+/// The server calls this for a config of [`register`], while it holds its global lock. `error` is null or writable.
 unsafe extern "C" fn set_choice<C: Configs>(
     _: *const c_char,
     value: c_int,
@@ -186,7 +186,7 @@ unsafe extern "C" fn set_choice<C: Configs>(
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
+/// The server calls this for a config of [`register`], while it holds its global lock. `error` is null or writable.
 unsafe extern "C" fn set_text<C: Configs>(
     _: *const c_char,
     value: *mut RedisModuleString,
@@ -199,7 +199,7 @@ unsafe extern "C" fn set_text<C: Configs>(
 }
 
 /// # Safety
-/// The server calls this for a config of [`register`], with its lock. `error` is null or writable.
+/// The server calls this for a config of [`register`], while it holds its global lock. `error` is null or writable.
 unsafe extern "C" fn apply<C: Configs>(_: *mut RedisModuleCtx, _: *mut c_void, error: Error) -> c_int {
     status(error, C::apply)
 }

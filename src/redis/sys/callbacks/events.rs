@@ -94,7 +94,7 @@ unsafe extern "C" fn on_event<F: Fn(&Ctx, Event) + Stateless>(
 /// Calls the closure whenever `fd` is readable. The descriptor should stay open for good.
 pub fn on_readable<F: Fn() + Stateless>(fd: RawFd, _: F) -> Result<(), String> {
     /// # Safety
-    /// The server calls this as the enclosing function has registered it.
+    /// Only the server may call this, as the callback that the enclosing function registers.
     unsafe extern "C" fn call_back<F: Fn() + Stateless>(_: c_int, _: *mut c_void, _: c_int) {
         lock::enter();
         conjure::<F>()();
@@ -119,7 +119,7 @@ pub fn on_info<F: Fn() -> Fields + Stateless, C: Fn() -> Fields + Stateless>(
     _: C,
 ) -> Result<(), String> {
     /// # Safety
-    /// The server calls this as the enclosing function has registered it.
+    /// Only the server may call this, as the callback that the enclosing function registers.
     unsafe extern "C" fn call_back<F: Fn() -> Fields + Stateless, C: Fn() -> Fields + Stateless>(
         ctx: *mut RedisModuleInfoCtx,
         crashes: c_int,

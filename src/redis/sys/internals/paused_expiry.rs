@@ -66,7 +66,7 @@ fn with_expiry(work: impl FnOnce()) -> Result<(), String> {
 }
 
 /// # Safety
-/// The server calls this for a keyspace event, with its lock.
+/// The server calls this for a keyspace event, while it holds its global lock.
 unsafe extern "C" fn on_miss(
     ctx: *mut RedisModuleCtx,
     _: c_int,

@@ -144,7 +144,7 @@ impl Content {
         });
     }
 
-    /// Whether `durable` has all that the kernel was given.
+    /// Whether every write to this file has reached the simulated disk.
     pub fn is_synced(&self) -> bool {
         self.pending.is_empty() && self.pending_length <= self.durable.len() as u64
     }

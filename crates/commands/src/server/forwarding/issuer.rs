@@ -25,7 +25,7 @@ pub(super) struct Issuer {
     begun: usize,
     /// That command waits inside the module, which reports when it runs.
     is_parked: bool,
-    /// The last command may have answered with a stored string.
+    /// The last reply may refer to a stored string, which some servers leave out of the size of a client's output.
     may_have_returned_string: bool,
     /// Present while a command may have effects that no receipt covers: the end of the stream before these.
     active_since: Option<u64>,

@@ -127,7 +127,7 @@ pub(super) struct Forwarder {
     resting: Option<(String, Instant, String)>,
     /// The handshakes that have failed since a connection last carried commands.
     broken_handshakes: usize,
-    /// When a batch was last answered.
+    /// When any connection last got all replies to a batch. A recent time shows that the leader can be reached.
     answered_at: Option<Instant>,
     /// The latest term that this server knows of.
     term: u64,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 
-/// A dump that tells of its position, of more than one piece, with its own checksum.
+/// A fake RDB file of just over 1 MiB that repeats `index`, and ends with a valid checksum.
 pub fn dump(index: u64) -> Vec<u8> {
     let mut bytes = b"REDIS0010".to_vec();
     bytes.extend(format!("<{index}>").bytes().cycle().take((1 << 20) + 4320));

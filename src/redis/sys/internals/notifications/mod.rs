@@ -205,7 +205,7 @@ impl Screen {
 }
 
 /// # Safety
-/// The server calls this for a keyspace event, with its lock.
+/// The server calls this for a keyspace event, while it holds its global lock.
 unsafe extern "C" fn on_event(
     ctx: *mut RedisModuleCtx,
     class: c_int,
@@ -222,7 +222,7 @@ unsafe extern "C" fn on_event(
 }
 
 /// # Safety
-/// The server calls this for a keyspace event, with its lock.
+/// The server calls this for a keyspace event, while it holds its global lock.
 unsafe extern "C" fn on_observed(
     ctx: *mut RedisModuleCtx,
     _: c_int,
