@@ -22,7 +22,7 @@ use crate::model::status::GatewayStatus;
 use crate::model::tap::{Question, SecretNews};
 use std::collections::BTreeMap;
 
-/// The time for an answer doubles with each round in which all members have failed, up to so many times.
+/// The time for an answer doubles with each round in which the members were too slow for it, up to so many times.
 const MAX_DOUBLINGS: usize = 3;
 /// A member that fails to confirm logins so often in a row is left. Once may be a connection that was idle too long.
 const MAX_UNCONFIRMED: u32 = 2;
@@ -68,6 +68,8 @@ pub struct Machine {
     tap: Option<Tap>,
     /// When the next member is tried, if there is no `tap`.
     connect_at_us: u64,
+    /// How often the timeout of the next `tap` is doubled.
+    doublings: usize,
     logins: Logins,
     /// What the tap line has found. [`Machine::publish`] adds the other obstacles.
     status: GatewayStatus,
@@ -91,6 +93,7 @@ impl Machine {
             prober: Prober::default(),
             tap: None,
             connect_at_us: 0,
+            doublings: 0,
             logins: Logins::default(),
             status: GatewayStatus { obstacle: "no member has answered yet".into(), ..Default::default() },
             problems: BTreeMap::new(),
@@ -202,8 +205,7 @@ impl Machine {
         if self.tap.is_none() && view.now_us >= self.connect_at_us {
             let seeds = address::list(&settings.seeds);
             let address = self.route.choose(&seeds, view.now_us).expect("a gateway has seeds");
-            let doublings = self.route.failed_rounds(seeds.len()).min(MAX_DOUBLINGS);
-            let timeout_us = (settings.election_timeout_ms * 1000) << doublings;
+            let timeout_us = (settings.election_timeout_ms * 1000) << self.doublings;
             self.tap = Some(Tap { address, timeout_us, has_answered: false, called_at_us: 0, call: None });
         }
         let Some(tap) = self.tap.take_if(|tap| tap.call.is_none()) else { return };
@@ -244,7 +246,7 @@ impl Machine {
             }
             self.shorten_timeout(view);
             self.problems.clear();
-            self.search_until_us = None;
+            (self.search_until_us, self.doublings) = (None, 0);
         } else {
             self.search_until_us.get_or_insert(end_of_search_us(view));
         }
@@ -304,6 +306,12 @@ impl Machine {
             self.status.must_restart =
                 self.problems.values().any(|it| *it == Problem::Foreign(Foreign::History));
             self.connect_at_us = view.now_us + view.settings.reconnect_interval_ms * 1000;
+            let silent = self.problems.iter().filter(|(_, problem)| problem.is_timeout());
+            self.doublings = match self.route.are_half_of_members(silent.map(|(address, _)| address)) {
+                true => (self.doublings + 1).min(MAX_DOUBLINGS),
+                // One member that stands still during an outage must not keep the gateway from those that return.
+                false => 0,
+            };
         }
         self.publish(view);
     }

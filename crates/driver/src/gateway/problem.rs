@@ -24,6 +24,10 @@ impl Problem {
         }
     }
 
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Problem::NoContact(error) | Problem::Lost(error) if error.cause == Cause::Timeout)
+    }
+
     /// The text follows the address.
     pub fn describe(&self, settings: &Settings) -> String {
         match self {

@@ -62,6 +62,12 @@ impl Route {
         self.members.contains(address)
     }
 
+    /// Whether at least half of the members are among these addresses. Any address counts while no member is known.
+    pub fn are_half_of_members<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> bool {
+        let count = addresses.filter(|address| self.members.is_empty() || self.has_member(address)).count();
+        count > 0 && 2 * count >= self.members.len()
+    }
+
     /// How often all addresses have failed in a row.
     pub fn failed_rounds(&self, seeds: usize) -> usize {
         self.failures / self.members.len().max(seeds).max(1)

@@ -3,7 +3,7 @@
 use super::machine::{LOGINS_IDLE_US, WINDOW_BYTES};
 use super::probe::PERIOD_US;
 use super::*;
-use crate::link::client::CallError;
+use crate::link::client::{CallError, Cause};
 use crate::model::bridge::{ToLinks, ToMain};
 use crate::model::settings::Settings;
 use crate::model::shared_config::ToServer;
@@ -102,6 +102,13 @@ impl Driven {
             number: self.calls[&line].number,
             result: Err(CallError::of_reply(reply)),
         });
+    }
+
+    /// Ends the call of the tap line, and waits for the next call.
+    fn lose_tap(&mut self, cause: Cause) {
+        let result = Err(CallError::transient("no answer").with_cause(cause));
+        self.step(Event::Answered { number: self.calls[&Line::Tap].number, result });
+        self.pass(self.settings.reconnect_interval_ms * 1000);
     }
 
     fn end_probe(&mut self, result: Result<(), ProbeFailure>) {
@@ -217,13 +224,25 @@ fn timeout_of_an_outage_stays_only_while_answers_are_slow() {
     let mut gateway = Driven::started();
     let usual_us = gateway.calls[&Line::Tap].timeout_us;
     for _ in 0..3 {
-        gateway.fail(Line::Tap, "LOADING");
-        gateway.pass(gateway.settings.reconnect_interval_ms * 1000);
+        gateway.lose_tap(Cause::Timeout);
     }
     for (answer_us, timeout_us) in [(5 * usual_us, 8 * usual_us), (2 * usual_us, 4 * usual_us), (1, usual_us)]
     {
         gateway.pass(answer_us);
         gateway.answer(Line::Tap, news(1));
         assert_eq!(gateway.calls[&Line::Tap].timeout_us, timeout_us);
+    }
+}
+
+#[test]
+fn timeout_doubles_only_if_half_of_the_members_time_out() {
+    for (silent, factor) in [(&[][..], 1), (&["n:3"], 1), (&["n:2", "n:3"], 8)] {
+        let mut gateway = Driven::ready();
+        let usual_us = gateway.calls[&Line::Tap].timeout_us;
+        for _ in 0..12 {
+            let is_silent = silent.contains(&&*gateway.calls[&Line::Tap].address);
+            gateway.lose_tap(if is_silent { Cause::Timeout } else { Cause::PortClosed });
+        }
+        assert_eq!(gateway.calls[&Line::Tap].timeout_us, factor * usual_us, "{silent:?} are silent");
     }
 }
