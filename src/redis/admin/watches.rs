@@ -1,5 +1,5 @@
 //! `RAFT.FORWARD "WATCHED SINCE" <index> <key> ..`: a node has watched these keys for its client at an earlier leader, and has just
-//! watched them here. See `server/forwarding/replay.rs`.
+//! watched them here. See `server/forwarding/sender/replay.rs`.
 
 use crate::model::bridge::receipts::WatchQuestion;
 use crate::model::bridge::{Answer, ToNode};

@@ -1,5 +1,5 @@
 //! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its errands
-//! (`server/forwarding/library.rs`, `server/forwarding/doubts.rs`).
+//! (`server/forwarding/sender/script_cache.rs`, `server/forwarding/sender/recovery.rs`).
 
 use crate::link::{challenge, proven_secret, ForwardedSession, DECLINED, ONLY_FOR_NODES};
 use crate::model::receipts::BatchName;

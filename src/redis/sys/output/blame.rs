@@ -1,4 +1,4 @@
-//! Tells a forwarding node that its command has crashed or stalled this server (P16 in `server/forwarding/suspicion.rs`).
+//! Tells a forwarding node that its command has crashed or stalled this server (P16 in `server/forwarding/sender/suspicion.rs`).
 
 use super::{Client, OUTLET};
 use crate::link::BLAME;

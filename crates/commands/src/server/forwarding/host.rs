@@ -1,8 +1,8 @@
 //! What forwarding asks of the real or the simulated server.
 
-use super::copies::Copies;
-use super::own::Description;
-use super::pipeline::Disconnect;
+use super::local_transactions::Description;
+use super::output_copies::Copies;
+use super::sender::pipeline::Disconnect;
 use crate::link::ForwardedSession;
 use crate::model::bridge::receipts::SharedReceipts;
 use crate::model::bridge::ToLinks;

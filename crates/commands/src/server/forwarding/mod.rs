@@ -22,40 +22,22 @@
 //! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, P15 in
 //! `link/forwarding/tag.rs`, P16 in `suspicion.rs`, and P17 and P18 in `flow.rs`.
 
-mod attempts;
-mod burst;
-mod catch_up;
-mod client;
-mod copies;
-mod doubts;
-mod flight;
-mod flow;
-mod follower;
 mod host;
-mod issuer;
 mod leader;
-mod library;
-mod notes;
-mod own;
-mod pipeline;
-mod pool;
-mod replay;
-mod slot;
-mod subscribers;
-mod suspicion;
-mod switch;
+mod local_transactions;
+mod output_copies;
+mod sender;
 #[cfg(test)]
 mod tests;
-mod transaction;
 
-pub use copies::Copies;
-pub use follower::Follower;
 pub use host::{Call, Effect, Fact, Handles, Host};
 pub use leader::Nodes;
-pub use library::{hash_of, Hash, Use};
-pub use own::{Description, OwnTransactions};
-pub use replay::SINCE;
-pub use subscribers::Patterns;
+pub use local_transactions::{Description, OwnTransactions};
+pub use output_copies::Copies;
+pub use sender::replay::SINCE;
+pub use sender::script_cache::{hash_of, Hash, Use};
+pub use sender::subscribers::Patterns;
+pub use sender::Follower;
 
 use super::commands::Class;
 use super::dispatch::Admits;
@@ -63,8 +45,8 @@ use super::scripts;
 use crate::limits::Secret;
 use crate::model::status::State;
 use leader::Admission;
-pub use pipeline::{stream_ids, Disconnect};
-use switch::Switch;
+pub use sender::pipeline::{stream_ids, Disconnect};
+use sender::sentinel_pause::Switch;
 
 /// The word that the filter puts before a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //!
 //! Each connection may read its *share* without asking, which covers most batches. Then it pauses, and the rest waits at the
 //! leader. Only whole replies are passed on, so a reply that is longer than a share needs a permission to be read to its end.
-//! `server/forwarding/flow.rs` decides when a connection goes on.
+//! `server/forwarding/sender/flow.rs` decides when a connection goes on.
 
 use crate::text::number;
 

@@ -124,7 +124,7 @@ fn slow_connecting_uses_up_the_wait_only_after_the_connection_timeout() {
 #[test]
 fn a_half_closed_client_keeps_a_write_that_is_sent_back_behind_long_replies() {
     let mut server = Server { has_hung_up: true, ..Server::after(&["GET a", "INCR b"]) };
-    let reply = format!("+{}\r\n", "x".repeat(copies::SHORT_BATCH_BYTES));
+    let reply = format!("+{}\r\n", "x".repeat(crate::server::forwarding::output_copies::SHORT_BATCH_BYTES));
     server.report(BatchOutcome::Replies(vec![reply.into()]));
     server.report(redirected());
     assert_eq!((server.sent(), server.reason), (vec![2, 1], None));

@@ -3,7 +3,6 @@
 mod giving_up;
 mod receipts;
 
-use super::pipeline::encode;
 use super::*;
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::receipts::SharedReceipts;
@@ -11,6 +10,7 @@ use crate::model::bridge::ToLinks;
 use crate::model::status::{MemberStatus, State, Status};
 use crate::server::commands::Known;
 use crate::server::dispatch::Admits;
+use crate::server::forwarding::sender::pipeline::encode;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -521,10 +521,10 @@ fn a_former_leader_lets_sentinel_clients_leave_before_it_forwards() {
         server.forwarding.clone().begin_leading(&mut server);
         server.forwarding.clone().follower.leader_changed(&mut server);
         server.run("INCR a");
-        server.pass(switch::SWITCH_TIME / 2);
+        server.pass(crate::server::forwarding::sender::sentinel_pause::SWITCH_TIME / 2);
         assert_eq!(server.sent().is_empty(), has_sentinel_clients);
         server.has_hung_up = hangs_up;
-        server.pass(switch::SWITCH_TIME / 2);
+        server.pass(crate::server::forwarding::sender::sentinel_pause::SWITCH_TIME / 2);
         assert_eq!((server.sent().is_empty(), server.is_cut_off), (hangs_up, hangs_up));
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::model::receipts::{BatchName, Logged, Receipt, Tag};
 use crate::server::commands::Step;
-use crate::server::forwarding::pipeline::words_of;
+use crate::server::forwarding::sender::pipeline::words_of;
 use crate::server::{clients, gate};
 
 pub(super) fn in_doubt() -> BatchOutcome {
@@ -373,7 +373,11 @@ fn replies_that_a_broken_connection_has_left_unwritten_are_logged() {
 fn a_write_behind_long_replies_is_sent_back() {
     for name in ["INCR", "MULTI", "PUBLISH"] {
         let mut server = Server::leading(5, 4);
-        assert!(server.execute("GET", 0, &"x".repeat(copies::LONG_BATCH_BYTES)));
+        assert!(server.execute(
+            "GET",
+            0,
+            &"x".repeat(crate::server::forwarding::output_copies::LONG_BATCH_BYTES)
+        ));
         assert!(server.execute("GET", 0, "") && !server.execute(name, 0, ""));
     }
 }

@@ -4,35 +4,53 @@
 //! Commands that no leader has executed are sent again until `leader-wait-ms` is over. `doubts.rs` has those that a leader may have
 //! executed. A node that begins to lead sends the remaining commands to its own server in the same way.
 
-use super::attempts::{Leader, MIN_PAUSE};
-use super::burst::Burst;
-use super::catch_up::{last_message, CatchUp};
-use super::client::{Client, Errands};
-use super::doubts::Doubts;
-use super::flight::Flight;
-use super::flow::{Flow, Paused};
-use super::host::{Call, Effect, Fact, Handles, Host};
-use super::library::Library;
-use super::pipeline::{Disconnect, Encoder, Refusal};
-use super::pool::{Kind, Pool};
-use super::replay::Replay;
-use super::switch::Switch;
-use super::transaction::Verb;
-use super::{is_on, is_wrapped, why_transaction_ends, Route};
+pub(super) mod attempts;
+pub(super) mod bookkeeping;
+pub(super) mod burst;
+pub(super) mod catch_up;
+pub(super) mod client;
+pub(super) mod flow;
+pub(super) mod pipeline;
+pub(super) mod pool;
+pub(super) mod receipts;
+pub(super) mod recovery;
+pub(super) mod replay;
+pub(super) mod reply_place;
+pub(super) mod script_cache;
+pub(super) mod sentinel_pause;
+pub(super) mod subscribers;
+pub(super) mod suspicion;
+pub(super) mod transaction;
+
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
 use crate::model::errors::no_leader;
 use crate::model::receipts::{BatchName, Tag};
 use crate::model::status::Status;
 use crate::server::commands::{Class, Known};
+use crate::server::forwarding::host::{Call, Effect, Fact, Handles, Host};
+use crate::server::forwarding::{is_on, is_wrapped, why_transaction_ends, Route};
 use crate::server::guests::REFUSAL as FULL;
 use crate::server::routing::{leader_elsewhere, redirection};
 use crate::server::tracking::keeps_up;
+use attempts::{Leader, MIN_PAUSE};
+use burst::Burst;
+use catch_up::{last_message, CatchUp};
+use client::{Client, Errands};
+use flow::{Flow, Paused};
+use pipeline::{Disconnect, Encoder, Refusal};
+use pool::{Kind, Pool};
+use receipts::Flight;
+use recovery::Doubts;
+use replay::Replay;
 use rustc_hash::{FxBuildHasher, FxHashMap};
+use script_cache::Library;
+use sentinel_pause::Switch;
 use std::cell::{Cell, RefCell};
 use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::time::Duration;
+use transaction::Verb;
 
 /// So many commands are sent without waiting for the end of the turn. The leader then works while this server reads on.
 const EARLY_COMMANDS: usize = 16;
@@ -58,7 +76,7 @@ enum Withheld {
 
 pub struct Follower<H: Handles> {
     /// The clients whose pipelines are not idle.
-    pub(super) clients: RefCell<FxHashMap<u64, Client<H>>>,
+    pub(crate) clients: RefCell<FxHashMap<u64, Client<H>>>,
     /// The clients with commands but no batch under way, in order of arrival, unless they stand in line at the pool.
     due: RefCell<Vec<u64>>,
     /// How many commands were accepted since the last batches were sent.
@@ -67,12 +85,12 @@ pub struct Follower<H: Handles> {
     encoder: RefCell<Encoder>,
     catch_up: RefCell<CatchUp>,
     flow: RefCell<Flow>,
-    pub(super) pool: RefCell<Pool>,
-    pub(super) doubts: RefCell<Doubts>,
+    pub(crate) pool: RefCell<Pool>,
+    pub(crate) doubts: RefCell<Doubts>,
     pub library: RefCell<Library>,
     /// The node that has last declined the commands of users, the one that has declined messages, and when.
     declined: [Cell<Option<(u64, Duration)>>; 2],
-    pub(super) switch: Cell<Switch>,
+    pub(crate) switch: Cell<Switch>,
     last_batch: Cell<u64>,
     /// A hash of the times of all turns and batches so far. It differs between clones of this process (P15).
     noise: Cell<u64>,
@@ -89,7 +107,7 @@ pub struct Follower<H: Handles> {
 }
 
 /// The id and address of the node that executes commands now, which may be this one.
-pub(super) fn leader<'s, H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<(u64, &'s str)> {
+pub(crate) fn leader<'s, H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<(u64, &'s str)> {
     let address =
         if host.admits().is_open() { status.leader_addr.as_deref() } else { leader_elsewhere(status) };
     status.leader_id.zip(address)
@@ -143,7 +161,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Whether a command must go the way of its client's earlier ones. If not, the server may answer it behind their slots.
-    pub(super) fn claims(
+    pub(crate) fn claims(
         &self,
         host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
@@ -178,14 +196,14 @@ impl<H: Handles> Follower<H> {
         follows
     }
 
-    pub(super) fn came_while_busy(&self, host: &mut impl Host<H>, id: u64) {
+    pub(crate) fn came_while_busy(&self, host: &mut impl Host<H>, id: u64) {
         if let Some(client) = self.clients.borrow_mut().get_mut(&id) {
             leave_to_busy_server(host, client);
         }
     }
 
     /// Whether this node answers a claimed command itself. Without `follower-proxy` only messages follow forwarded messages.
-    pub(super) fn leaves(&self, host: &mut impl Host<H>, id: u64, class: Class) -> bool {
+    pub(crate) fn leaves(&self, host: &mut impl Host<H>, id: u64, class: Class) -> bool {
         let mut clients = self.clients.borrow_mut();
         let client = clients.get_mut(&id).expect("it has claimed the command");
         let only_publishes = class != Class::Publish
@@ -198,7 +216,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Continues a transaction that this node's server has begun. Returns whether it can.
-    pub(super) fn adopt(&self, host: &impl Host<H>, id: u64, replay: Replay) -> bool {
+    pub(crate) fn adopt(&self, host: &impl Host<H>, id: u64, replay: Replay) -> bool {
         let (mut clients, mut client) = (self.clients.borrow_mut(), Client::new(host, id));
         let is_adopted = !clients.contains_key(&id)
             && client.pipeline.adopt(replay).is_some()
@@ -208,7 +226,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Takes a command of the calling client, which is answered later.
-    pub(super) fn accept(&self, host: &mut impl Host<H>, call: Call) -> Route {
+    pub(crate) fn accept(&self, host: &mut impl Host<H>, call: Call) -> Route {
         let Call { client: id, class, .. } = call;
         self.burst.end();
         if class == Class::Transaction {
@@ -376,7 +394,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Changes a client that is not in `due`, and restores the invariants of `clients`, `due` and `pool`.
-    pub(super) fn update<S: Host<H>>(
+    pub(crate) fn update<S: Host<H>>(
         &self,
         host: &mut S,
         id: u64,
@@ -524,12 +542,12 @@ impl<H: Handles> Follower<H> {
         self.noise.get() as u32
     }
 
-    pub(super) fn next_number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         self.last_batch.set(self.last_batch.get() + 1);
         self.last_batch.get()
     }
 
-    pub(super) fn give_back(&self, host: &mut impl Host<H>, connection: u64, is_clean: bool) {
+    pub(crate) fn give_back(&self, host: &mut impl Host<H>, connection: u64, is_clean: bool) {
         if !self.pool.borrow_mut().take_back(connection, is_clean, host.now()) {
             host.carry_out(Effect::TellRaft(ToLinks::EndForward { client: connection }));
         }
@@ -849,7 +867,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Drops the commands of a client to which the server writes no more.
-    pub(super) fn forget(&self, host: &mut impl Host<H>, id: u64) {
+    pub(crate) fn forget(&self, host: &mut impl Host<H>, id: u64) {
         self.flow.borrow_mut().forget(id);
         let Some(mut client) = self.clients.borrow_mut().remove(&id) else { return };
         self.release(host, &mut client);

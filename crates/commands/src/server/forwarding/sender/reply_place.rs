@@ -7,7 +7,7 @@
 //! Only a command that may wait for a key blocks its client, so that the server notices a disconnection. Before
 //! `REPLICAOF` such a client is *parked*: unblocked without a reply.
 
-use super::host::{Effect, Handles, Host};
+use crate::server::forwarding::host::{Effect, Handles, Host};
 
 /// The first room for joined replies, which saves growing it in small steps.
 const JOINED_BYTES: usize = 1000;

@@ -1,10 +1,10 @@
 //! What this node must do before it sends a forwarded command and with its reply, beside passing both on.
 
-use super::host::{Effect, Fact, Handles, Host};
-use super::library::{hash_of, Library, Script, Use};
+use super::script_cache::{hash_of, Library, Script, Use};
 use super::subscribers;
 use super::suspicion::Suspicion;
 use crate::server::commands::Class;
+use crate::server::forwarding::host::{Effect, Fact, Handles, Host};
 use crate::server::tracking::reads_keys;
 use std::borrow::Cow;
 use std::cell::RefCell;

@@ -1,17 +1,17 @@
 //! One client with forwarded commands: takes its commands, and gives it their replies.
 
 use super::attempts::{Attempts, MIN_PAUSE};
-use super::flight::Flight;
-use super::host::{Call, Effect, Fact, Handles, Host};
-use super::library::{Library, Script};
-use super::notes::Notes;
+use super::bookkeeping::Notes;
 use super::pipeline::{encode, Command, Disconnect, Pipeline, Refusal, SPOILER};
 use super::pool::Kind;
-use super::slot::Slot;
+use super::receipts::Flight;
+use super::reply_place::Slot;
+use super::script_cache::{Library, Script};
 use super::transaction::{may_write, Place, Verb};
 use crate::link::ForwardedSession;
 use crate::model::errors::moved;
 use crate::server::commands::Class;
+use crate::server::forwarding::host::{Call, Effect, Fact, Handles, Host};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{HashSet, VecDeque};
@@ -174,8 +174,9 @@ impl<H: Handles> Client<H> {
         is_withheld: bool,
     ) -> Result<Option<H::User>, String> {
         let (words, class) = (call.words(), call.class);
-        let is_only_message =
-            class == Class::Publish && !self.pipeline.transaction.is_open() && !super::is_on(host);
+        let is_only_message = class == Class::Publish
+            && !self.pipeline.transaction.is_open()
+            && !crate::server::forwarding::is_on(host);
         let forwarded_session = if is_only_message {
             publisher(host, || host.forwarded_session().user)
         } else {

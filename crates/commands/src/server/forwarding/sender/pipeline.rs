@@ -3,7 +3,7 @@
 //! A [`Pipeline`] has at most one batch under way. The leader executes a batch in order, and executes nothing behind a command that
 //! it has redirected. So the unanswered commands can be sent to the next leader without repeating or reordering any.
 
-use super::notes::Notes;
+use super::bookkeeping::Notes;
 use super::replay::{Replay, Step};
 use super::transaction::{Transaction, TransactionStage, Verb};
 use crate::consensus::Index;

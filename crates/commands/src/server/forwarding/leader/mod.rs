@@ -1,16 +1,18 @@
 //! The node that executes: the connections on which other nodes forward commands to this server.
 
-use super::copies::{ALL_BATCHES_BYTES, LONG_BATCH_BYTES, SHORT_BATCH_BYTES};
-use super::host::{Effect, Fact, Handles, Host};
-use super::issuer::Issuer;
-use super::transaction::may_write;
-use super::{is_for_scripts, is_wrapped, stream_ids, Word};
+pub(super) mod receipts;
+
 use crate::limits::Secret;
 use crate::link::Aside;
 use crate::model::receipts::{BatchName, Tag, Writer};
 use crate::server::commands::Class;
 use crate::server::dispatch::Admits;
+use crate::server::forwarding::host::{Effect, Fact, Handles, Host};
+use crate::server::forwarding::output_copies::{ALL_BATCHES_BYTES, LONG_BATCH_BYTES, SHORT_BATCH_BYTES};
+use crate::server::forwarding::sender::transaction::may_write;
+use crate::server::forwarding::{is_for_scripts, is_wrapped, stream_ids, Word};
 use crate::server::gate::Client;
+use receipts::Issuer;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 
@@ -49,7 +51,7 @@ struct Due {
 }
 
 /// What becomes of a wrapped command of another node.
-pub(super) enum Admission {
+pub(crate) enum Admission {
     Runs,
     OnlyPublishes,
     Redirected,
@@ -89,7 +91,7 @@ impl Nodes {
     }
 
     /// Only these secrets count from now on. Returns the clients that have proven another one.
-    pub(super) fn outdate(&self, secrets: &[Secret]) -> Vec<u64> {
+    pub(crate) fn outdate(&self, secrets: &[Secret]) -> Vec<u64> {
         let mut outdated = Vec::new();
         for (client, connection) in self.connections.borrow_mut().iter_mut() {
             if connection.secret.is_some_and(|secret| !secrets.contains(&secret)) {
@@ -107,7 +109,7 @@ impl Nodes {
             .is_some_and(|found| found.secret.is_some() && !found.is_outdated)
     }
 
-    pub(super) fn forget<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
+    pub(crate) fn forget<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
         let Some(mut connection) = self.connections.borrow_mut().remove(&client) else { return };
         self.set_logged_bytes(&mut connection, 0);
         let Connection { issuer: Some(mut issuer), nonce, .. } = connection else { return };
@@ -146,7 +148,7 @@ impl Nodes {
     }
 
     /// No batch that was begun in an earlier leadership goes on (P10).
-    pub(super) fn begin_leading<H: Handles>(&self, host: &impl Host<H>) {
+    pub(crate) fn begin_leading<H: Handles>(&self, host: &impl Host<H>) {
         for connection in self.connections.borrow_mut().values_mut() {
             connection.is_listed = false;
             if let Some(mut issuer) = connection.issuer.take() {
@@ -191,7 +193,7 @@ impl Nodes {
         }
     }
 
-    pub(super) fn came_while_busy<H: Handles>(
+    pub(crate) fn came_while_busy<H: Handles>(
         &self,
         host: &mut impl Host<H>,
         client: u64,
@@ -277,7 +279,7 @@ impl Nodes {
     }
 
     /// The cluster's secret gives no right to administer a server.
-    pub(super) fn claim<'w, H: Handles>(
+    pub(crate) fn claim<'w, H: Handles>(
         &self,
         host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
@@ -322,7 +324,7 @@ impl Nodes {
     }
 
     /// A forwarded command is never forwarded again.
-    pub(super) fn admission(&self, client: u64, class: Class, admits: Admits) -> Admission {
+    pub(crate) fn admission(&self, client: u64, class: Class, admits: Admits) -> Admission {
         match self.connections.borrow().get(&client) {
             Some(found) if found.is_publisher && class != Class::Publish => Admission::OnlyPublishes,
             Some(found) if found.is_fenced || found.is_outdated || !admits.is_open() => Admission::Redirected,

@@ -6,16 +6,16 @@
 //! The count comes from the filter, and the replies from the socket. A command that has the one without the other is of
 //! unknown outcome, whatever the reason is.
 
-use super::copies::{Copies, LONG_BATCH_BYTES};
-use super::host::{Effect, Fact, Handles, Host};
 use crate::link::Aside;
 use crate::model::receipts::{Tag, Writer};
 use crate::resp::ReplyEnd;
+use crate::server::forwarding::host::{Effect, Fact, Handles, Host};
+use crate::server::forwarding::output_copies::{Copies, LONG_BATCH_BYTES};
 use crate::server::gate::{Client, Socket};
 
 const WRITES_THAT_READ: [&[u8]; 4] = [b"getex", b"getdel", b"getset", b"exec"];
 
-pub(super) struct Issuer {
+pub(crate) struct Issuer {
     pub tag: Tag,
     client: u64,
     /// Present while the server's output is copied.

@@ -7,15 +7,15 @@
 //! *recall* such commands: it sends them back, and they come again with a tag.
 
 use super::client::Client;
-use super::flight::Doubt;
-use super::follower::{leader, Follower};
-use super::host::{Effect, Handles, Host};
 use super::pipeline::{encode, Disconnect};
+use super::receipts::Doubt;
 use super::transaction::Verb;
+use super::{leader, Follower};
 use crate::consensus::Term;
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::ToLinks;
 use crate::model::receipts::Logged;
+use crate::server::forwarding::host::{Effect, Handles, Host};
 use bytes::Bytes;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ const RECALLS: u8 = 20;
 const THIS_NODE: u64 = 0;
 
 #[derive(Default)]
-pub(super) struct Doubts {
+pub(crate) struct Doubts {
     /// They may have gone, or have another batch by now.
     clients: Vec<u64>,
     /// The term of the last committed entry, and this node's origin when it learnt that.
@@ -69,7 +69,7 @@ impl Doubts {
 
 impl<H: Handles> Follower<H> {
     /// The connection with this nonce has ended while it had the client's tagged batch.
-    pub(super) fn doubt(
+    pub(crate) fn doubt(
         &self,
         host: &impl Host<H>,
         client: &mut Client<H>,
@@ -88,7 +88,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// The unanswered commands have had no effect. They look for a leader as new ones do.
-    pub(super) fn send_again(&self, host: &impl Host<H>, client: &mut Client<H>) -> Result<(), Disconnect> {
+    pub(crate) fn send_again(&self, host: &impl Host<H>, client: &mut Client<H>) -> Result<(), Disconnect> {
         if client.losses > MAX_LOSSES {
             return Err(Disconnect::Repeated);
         }
@@ -132,7 +132,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Ends the doubts for which the log is final or the time is over, and asks the leader about the others.
-    pub(super) fn settle_doubts(&self, host: &mut impl Host<H>) {
+    pub(crate) fn settle_doubts(&self, host: &mut impl Host<H>) {
         if self.doubts.borrow().is_empty() && self.doubts.borrow().recalls == 0 {
             return;
         }
@@ -208,7 +208,7 @@ impl<H: Handles> Follower<H> {
     }
 
     /// Takes a report that no client awaits. What a closing has achieved is in the log.
-    pub(super) fn closings_answered(&self, host: &mut impl Host<H>, report: Forwarded) {
+    pub(crate) fn closings_answered(&self, host: &mut impl Host<H>, report: Forwarded) {
         let mut doubts = self.doubts.borrow_mut();
         let Some(closing) = doubts.closing.as_mut().filter(|closing| closing.number == report.number) else {
             return;

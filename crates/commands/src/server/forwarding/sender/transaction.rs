@@ -40,7 +40,7 @@ impl Verb {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum TransactionStage {
+pub(crate) enum TransactionStage {
     #[default]
     None,
     Watching,
@@ -83,7 +83,7 @@ impl Transaction {
         self.stage != TransactionStage::None
     }
 
-    pub(super) fn stage(&self) -> TransactionStage {
+    pub(crate) fn stage(&self) -> TransactionStage {
         self.stage
     }
 
@@ -109,7 +109,7 @@ impl Transaction {
     /// Decides on a command of a client that now speaks as `forwarded_session`.
     pub fn place(&mut self, words: &[&[u8]], class: Class, forwarded_session: Rc<ForwardedSession>) -> Place {
         let name = words[0];
-        let is_for_scripts = super::is_for_scripts(name, || words.get(1).copied(), class);
+        let is_for_scripts = crate::server::forwarding::is_for_scripts(name, || words.get(1).copied(), class);
         let verb = Verb::of(name, class);
         let Some(begun_as) = self.begun_as.clone().filter(|_| self.is_queuing()) else {
             return Place::Leader(verb, forwarded_session);
@@ -130,7 +130,7 @@ impl Transaction {
         refusal.map_or(Place::Leader(verb, begun_as), Place::Refused)
     }
 
-    pub(super) fn note(&mut self, verb: Verb, forwarded_session: &Rc<ForwardedSession>) {
+    pub(crate) fn note(&mut self, verb: Verb, forwarded_session: &Rc<ForwardedSession>) {
         if verb == Verb::Multi && !self.is_queuing() {
             (self.begun_as, self.is_spoiled) = (Some(forwarded_session.clone()), false);
         }
@@ -138,7 +138,7 @@ impl Transaction {
     }
 
     /// All commands are answered, and their replies have led to `stage`.
-    pub(super) fn settle(&mut self, stage: TransactionStage) {
+    pub(crate) fn settle(&mut self, stage: TransactionStage) {
         self.stage = stage;
     }
 }
@@ -152,7 +152,7 @@ pub fn may_write(name: &[u8], class: Class) -> bool {
 }
 
 /// Whether the leader can execute the command without changing the state of the connection.
-pub(super) fn can_be_queued(name: &[u8], class: Class) -> bool {
+pub(crate) fn can_be_queued(name: &[u8], class: Class) -> bool {
     let is_harmless = [&b"ping"[..], b"echo", b"time"].iter().any(|word| name.eq_ignore_ascii_case(word));
     is_harmless
         || matches!(

@@ -1,10 +1,10 @@
 //! The node that forwards: what the log says of a client's batch, and what follows from that if its connection is lost.
 
-use super::copies::SHORT_BATCH_BYTES;
 use super::pipeline::Disconnect;
 use crate::link::{Aside, BatchOutcome};
 use crate::model::receipts::{BatchName, Receipt};
 use crate::resp::ReplyEnd;
+use crate::server::forwarding::output_copies::SHORT_BATCH_BYTES;
 use bytes::Bytes;
 use std::time::Duration;
 

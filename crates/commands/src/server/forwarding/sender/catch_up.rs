@@ -9,8 +9,8 @@
 //! Nothing else depends on the wait, so it may end at any time.
 
 use super::client::Client;
-use super::host::Handles;
 use crate::link::{BatchOutcome, Forwarded};
+use crate::server::forwarding::host::Handles;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use std::time::Duration;
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Finds the last reply in `outcome` whose command has published a message, and returns its position.
-pub(super) fn last_message<H: Handles>(client: &mut Client<H>, outcome: &BatchOutcome) -> Option<usize> {
+pub(crate) fn last_message<H: Handles>(client: &mut Client<H>, outcome: &BatchOutcome) -> Option<usize> {
     let BatchOutcome::Replies(replies) = outcome else { return None };
     let has_run = |reply: &[u8]| matches!(reply, [b':' | b'*', b'0'..=b'9', ..]);
     let answered = client.pipeline.commands().zip(replies).enumerate();

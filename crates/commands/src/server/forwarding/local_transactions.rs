@@ -1,9 +1,9 @@
 //! The open transactions of the leader's own clients. Its server keeps them, and shows nobody their commands. So they are
 //! written down here, and become forwarded ones when the leadership ends.
 
-use super::pipeline::words_of;
-use super::replay::{self, Replay, MAX_BYTES};
-use super::transaction::{can_be_queued, Verb};
+use super::sender::pipeline::words_of;
+use super::sender::replay::{self, Replay, MAX_BYTES};
+use super::sender::transaction::{can_be_queued, Verb};
 use crate::consensus::Index;
 use crate::link::ForwardedSession;
 use crate::resp::{effects, write_array_header, write_bulk};
