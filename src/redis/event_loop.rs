@@ -137,7 +137,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
                 state.serving.waiters.wake_all();
                 state.admin.reload.end();
             }
-            state.serving.forwarding.follower.leader_changed(&mut forwarding::host(state.serving));
+            state.serving.forwarding.sender().leader_changed(&mut forwarding::host(state.serving));
         }
         ToMain::SecretsChanged => {
             let secrets: Vec<_> =
@@ -147,10 +147,10 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Changes(call, outcome) => state.admin.readers.receive(call, outcome),
         ToMain::Heard(heard) => gateway::deliver(ctx, heard),
         ToMain::Forwarded(forwarded) => {
-            state.serving.forwarding.follower.answered(&mut forwarding::host(state.serving), forwarded)
+            state.serving.forwarding.sender().answered(&mut forwarding::host(state.serving), forwarded)
         }
         ToMain::Logged(logged) => {
-            state.serving.forwarding.follower.logged(&mut forwarding::host(state.serving), logged)
+            state.serving.forwarding.sender().logged(&mut forwarding::host(state.serving), logged)
         }
         ToMain::Answer { ticket, answer } => state.admin.tickets.receive(ctx, &mut host, ticket, answer),
     }
@@ -179,7 +179,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     state.admin.readers.end_turn(serving);
     serving.roles.end_turn(&mut Host { ctx, state });
     timers::turn(ctx);
-    serving.forwarding.follower.end_turn(&mut forwarding::host(serving));
+    serving.forwarding.sender().end_turn(&mut forwarding::host(serving));
     serving.tracking.end_turn(&serving.gate, &serving.roles, &serving.bridge);
     state.admin.groups.look(serving);
     let epoch = serving.gate.epoch();

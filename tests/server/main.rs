@@ -31,6 +31,7 @@ mod forks;
 mod forwarding;
 mod forwarding_bounds;
 mod forwarding_faults;
+mod forwarding_sharing;
 mod gate;
 mod gateway;
 mod gateway_readiness;

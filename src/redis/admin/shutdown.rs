@@ -106,7 +106,7 @@ impl Host for Stopping<'_> {
     }
 
     fn forwards(&self) -> bool {
-        self.state.serving.forwarding.follower.has_work(&forwarding::host(self.state.serving))
+        self.state.serving.forwarding.sender().has_work(&forwarding::host(self.state.serving))
     }
 
     fn is_in_command(&self) -> bool {
@@ -140,7 +140,7 @@ impl Host for Stopping<'_> {
     }
 
     fn drain(&mut self, is_late: bool) -> bool {
-        self.state.serving.forwarding.follower.drain(&mut forwarding::host(self.state.serving), is_late)
+        self.state.serving.forwarding.sender().drain(&mut forwarding::host(self.state.serving), is_late)
     }
 
     fn pass_on(&mut self, cause: &Cause) {
@@ -167,7 +167,7 @@ impl Host for Stopping<'_> {
         self.state.shutdown.has_told_margin.set(false);
         signals::forget();
         self.state.serving.wind_down.workers.is_leaving.set(false);
-        self.state.serving.forwarding.follower.resume();
+        self.state.serving.forwarding.sender().resume();
         for client in self.state.shutdown.clients.take() {
             output::cut_off(client.id());
         }

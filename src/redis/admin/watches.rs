@@ -5,7 +5,7 @@ use crate::model::bridge::receipts::WatchQuestion;
 use crate::model::bridge::{Answer, ToNode};
 use crate::model::touched::name_of;
 use crate::redis::admin::{tickets, Admin};
-use crate::redis::clients::forwarding::redirection_of_errand;
+use crate::redis::clients::forwarding::redirection_for_node;
 use crate::redis::sys::api::{self, timers, Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub fn since_command(ctx: &Ctx, state: &'static Admin, index: &Str, keys: &[&Str]) -> Done {
     let (serving, client) = (state.serving, ctx.client_id());
-    if let Some(error) = redirection_of_errand(serving, client) {
+    if let Some(error) = redirection_for_node(serving, client) {
         return ctx.reply_error(&error);
     }
     // A paused server does not delete a key that has expired, so the log would not tell.

@@ -84,7 +84,7 @@ fn call_as<'c>(
     state.in_plain_call.set(outer_plain);
     if let Some(since) = elsewhere_since {
         let limit_ms = || ctx.config_get("busy-reply-threshold").ok()?.parse().ok();
-        state.forwarding.follower.was_busy(&mut forwarding::host(state), since.elapsed(), limit_ms);
+        state.forwarding.sender().was_busy(&mut forwarding::host(state), since.elapsed(), limit_ms);
     }
     let reply =
         reply.map_err(|error| acl::refusal_of_known(ctx, command).unwrap_or_else(|| error.to_string()))?;

@@ -13,6 +13,7 @@ use crate::redis::clients::{
     transactions, wait, wind_down, Serving,
 };
 use crate::redis::config::module_settings;
+use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
@@ -31,10 +32,11 @@ pub fn raft_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done 
         // A forwarded transaction wraps these too, and they may carry passwords.
         (3..words.len()).for_each(|position| ctx.redact(position));
     }
-    let (follower, command) = (&state.forwarding.follower, &words[1..]);
+    let command = &words[1..];
     let bytes = command.iter().map(|word| word.bytes());
     let is_whole = || description::refusal_of_partial(ctx, state, command).is_none();
-    if follower.accept_in_burst(|| ctx.client_id(), bytes, |user| user.may_run(ctx, command) && is_whole()) {
+    let may_run = |user: &User| user.may_run(ctx, command) && is_whole();
+    if state.forwarding.accept_in_burst(|| ctx.client_id(), bytes, may_run) {
         return Done;
     }
     run(ctx, state, words, wait::Attempt::First)

@@ -82,6 +82,6 @@ pub fn check_early_clients(state: &'static Serving) {
         log::info!(
             "closing client {client}: its command covers all keys, and this gateway reaches only one group"
         );
-        state.forwarding.follower.disconnect(&mut forwarding::host(state), client);
+        state.forwarding.sender().disconnect(&mut forwarding::host(state), client);
     }
 }

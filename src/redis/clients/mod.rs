@@ -183,7 +183,7 @@ impl Serving {
         // If this fails because the user was disabled meanwhile, a later `RESET` merely goes unnoticed.
         ctx.become_user(name.bytes(), move || {
             self.clients.change(id, |client| (client.is_user_watched, client.is_readonly) = (false, false));
-            self.forwarding.follower.user_changed(&mut forwarding::host(self), id);
+            self.forwarding.sender().user_changed(&mut forwarding::host(self), id);
         });
     }
 

@@ -100,7 +100,7 @@ pub fn turn_away(ctx: &Ctx, state: &Serving, command: &[&Str], known: &Known) ->
         return None;
     }
     let client = ctx.client_id();
-    let is_queuing = state.forwarding.follower.is_queuing(client);
+    let is_queuing = state.forwarding.is_queuing(client);
     let is_unwanted = state.wind_down.workers.turns_away(worker(state, client), is_queuing)
         && begins_job(state, client, known, || second_word(command));
     (is_unwanted && disconnect(client)).then_some(Done)

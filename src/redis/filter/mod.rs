@@ -60,7 +60,7 @@ use crate::resp::key_slot;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::local::{self, Rewrite};
 use crate::server::dispatch::{dispatch, postponed, while_busy, Fact, Verdict};
-use crate::server::forwarding::{OwnTransactions, Word};
+use crate::server::forwarding::{LocalTransactions, Word};
 use crate::server::gate::Shows;
 use crate::server::gateways::tap_rights;
 use crate::server::once;
@@ -119,26 +119,26 @@ pub fn run(command: &mut Filtered) {
     }
     lone_multi::goes_on(&state.clients, || command.sender_id(), name);
     let (known, client) = (state.table.borrow().look_up(name, || command.word(1), count), command.sender());
-    if state.forwarding.follower.continues_burst(&known, || client.map(Client::id)) {
+    if state.forwarding.continues_burst(&known, || client.map(Client::id)) {
         command.insert(0, &filter.raft);
         return filter.seen.set((command.identity(), true));
     }
     client.into_iter().for_each(io_jobs::settle);
     let (id, admits) = (client.map(Client::id), state.gate.admits());
-    // The commands of a script, and those that arrive while it is slow, are not what keeps the server busy.
-    if client.is_some() && !output::is_yielding() {
-        output::blame::set_running(client.filter(|client| state.forwarding.nodes.has(client.id())));
-    }
     let record = id.map(|id| arrives(state, id, name));
     let claim =
-        state.forwarding.claim(&mut forwarding::host(state), || id, name, || command.word(1), known.class);
+        state.forwarding.claim(&mut forwarding::host(state), || id, name, |at| command.word(at), known.class);
+    // The commands of a script, and those that arrive while it is slow, are not what keeps the server busy.
+    if let Some(client) = client.filter(|_| !output::is_yielding()) {
+        output::blame::set_running(state.forwarding.nodes.culprit(client.id()).map(|it| (client, it)));
+    }
     if let Some((id, record)) =
-        id.zip(record.as_ref()).filter(|(_, record)| OwnTransactions::concerns(record, &known))
+        id.zip(record.as_ref()).filter(|(_, record)| LocalTransactions::concerns(record, &known))
     {
         let committed =
-            state.forwarding.own_position(&forwarding::host(state), id).filter(|_| claim.is_none());
+            state.forwarding.local_position(&forwarding::host(state), id).filter(|_| claim.is_none());
         let words = (0..count).map(|at| command.word(at).unwrap_or_default());
-        state.forwarding.own.note((id, record), &known, words, committed);
+        state.forwarding.local.note((id, record), &known, words, committed);
     }
     let outcome = id
         .zip(record.as_ref())
@@ -197,7 +197,9 @@ fn is_tag(word: &[u8]) -> bool {
 fn take_tag(state: &'static Serving, command: &mut Filtered) {
     let word = command.word(0).unwrap_or_default();
     let client = command.sender().and_then(output::at_gate);
-    if client.is_some_and(|client| state.forwarding.nodes.take_tag(&forwarding::host(state), client, word)) {
+    if client
+        .is_some_and(|client| state.forwarding.nodes.take_tag(&mut forwarding::host(state), client, word))
+    {
         command.delete(0);
     }
 }
@@ -240,7 +242,7 @@ fn arrives(state: &Serving, client: u64, name: &[u8]) -> crate::server::clients:
         state.clients.change(client, |client| client.blocked_on = None);
     }
     state.pause.forget(client);
-    let is_queuing = || record.transaction.is_some() || state.forwarding.follower.is_queuing(client);
+    let is_queuing = || record.transaction.is_some() || state.forwarding.is_queuing(client);
     state.tracking.trackers.borrow_mut().arrives(client, name, is_queuing);
     record
 }

@@ -22,14 +22,15 @@ pub fn all(views: &Views) -> Vec<Field> {
     let status = topology::current_status(&state.bridge);
     let lease_left_us = state.bridge.lease_until_us().saturating_sub(clock::now_us());
     let follower_reads = state.follower_reads.served();
+    let counts = state.forwarding.counts();
     let gate = GateStats {
         lease_left_us,
         follower_reads,
-        proxy_reqs: state.forwarding.follower.forwarded.get(),
-        proxy_failed_reqs: state.forwarding.follower.failed.get(),
-        proxy_recovered_reqs: state.forwarding.follower.recovered.get(),
-        proxy_resent_reqs: state.forwarding.follower.resent.get(),
-        proxy_outstanding_reqs: state.forwarding.follower.outstanding(),
+        proxy_reqs: counts.forwarded,
+        proxy_failed_reqs: counts.failed,
+        proxy_recovered_reqs: counts.recovered,
+        proxy_resent_reqs: counts.resent,
+        proxy_outstanding_reqs: counts.outstanding,
         ..state.gate.stats()
     };
     let mut fields = info::fields(&build(), &status, &gate);

@@ -4,6 +4,7 @@
 //! node on a recorded directory dials only that test's own sockets. Other tests wait for the addresses meanwhile.
 //!
 //! It can refuse receipts, or name protocol 3, as a node of 0.3 does. The nodes then say what they would say to that release.
+//! It always refuses `RAFT.FORWARD BATCHES`, as each recorded release does.
 
 use cluster::{encode, millis, wait_for, PATIENCE};
 use redisraft::resp::{parse_long_reply, Reply};
@@ -14,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 const NODES: u8 = 8;
-const NO_RECEIPTS: &[u8] = b"-ERR wrong number of arguments for 'raft.forward' command\r\n";
+const UNKNOWN_SERVICE: &[u8] = b"-ERR wrong number of arguments for 'raft.forward' command\r\n";
 
 /// Where clients and other groups reach a node.
 pub fn address(node: u8) -> SocketAddr {
@@ -157,8 +158,9 @@ impl Shared {
                 })
             });
             pump(&dialler, &acceptor, |request| {
-                if refuses_receipts && request.text() == "RAFT.FORWARD RECEIPTS" {
-                    return (&dialler).write_all(NO_RECEIPTS).is_ok();
+                let text = request.text();
+                if text == "RAFT.FORWARD BATCHES" || refuses_receipts && text == "RAFT.FORWARD RECEIPTS" {
+                    return (&dialler).write_all(UNKNOWN_SERVICE).is_ok();
                 }
                 self.lock().connections[number].requests.push(request.clone());
                 if names_version(request, "PING ") {

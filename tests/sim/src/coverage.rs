@@ -189,6 +189,9 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
     (
         Feature::Habits,
         &[
+            "batch cut short",
+            "batch sent behind another one",
+            "batch shared by clients",
             "client disconnected by forwarding",
             "connection closed by the leader for a node",
             "reply taken from the log",

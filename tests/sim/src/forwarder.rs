@@ -13,27 +13,38 @@ use crate::network::Host;
 use crate::random::Random;
 use crate::redis::{nonce_of, Delivery, Reply, Request};
 use crate::simulation::{Event, Simulation};
-use redisraft::link::{Aside, BatchOutcome, Forward, Forwarded};
+use redisraft::link::{Aside, BatchOutcome, Culprit, Forward, Forwarded, Tag};
 use redisraft::model::bridge::{ToLinks, ToMain};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.
 const LAST_WORD_US: u64 = 1_000_000;
 
+/// A cut that comes back sooner is no interruption for the clients of its batch.
+const HARMLESS_DELAY_US: u64 = 20_000;
+
 /// A machine, and the life of its process.
 pub type End = (Host, u64);
 
+struct Batch {
+    number: u64,
+    tag: Option<Tag>,
+    sent_us: u64,
+    /// The origins and numbers of the requests without a reply.
+    unanswered: VecDeque<(u64, u64)>,
+    /// The origin of the last reply.
+    answered: Option<u64>,
+    /// So many of the unanswered requests are cut off.
+    cut: usize,
+}
+
 struct Connection {
     from: End,
-    /// The client of the forwarding node.
+    /// The forwarding node's number for it.
     client: u64,
     to: End,
     address: String,
-    /// The number of the last batch, and the origins and numbers of its unanswered requests.
-    batch: u64,
-    unanswered: VecDeque<(u64, u64)>,
-    /// The client whose batch that is, if it has a tag.
-    tagged: Option<u64>,
+    batches: VecDeque<Batch>,
     /// When the last bytes so far arrive, in each direction.
     there_us: u64,
     back_us: u64,
@@ -74,14 +85,15 @@ impl Simulation {
                 ToLinks::ForwardTo { address: Some(address) } => {
                     for connection in self.forwarders.found(|one| one.from == from && one.address != address)
                     {
-                        match self.forwarders.connections[&connection].unanswered.len() {
+                        match self.forwarders.connections[&connection].batches.len() {
                             0 => self.close_forwarder(connection),
                             _ => self.queue.after(LAST_WORD_US, Event::ForwarderBreaks { connection }),
                         }
                     }
                 }
                 ToLinks::Abandon { client } => {
-                    let has_receipts = |id: &u64| self.forwarders.connections[id].tagged.is_some();
+                    let has_receipts =
+                        |id: &u64| self.forwarders.connections[id].batches.iter().all(|it| it.tag.is_some());
                     if let Some(id) = self.forwarders.of_client(from, client).filter(has_receipts) {
                         self.break_forwarder(id);
                     }
@@ -107,11 +119,26 @@ impl Simulation {
         let (now_us, is_faulty) = (self.now_us(), !self.healed);
         let Forwarders { connections, random } = &mut self.forwarders;
         let connection = connections.get_mut(&id).expect("it was found or made");
-        assert!(connection.unanswered.is_empty(), "P2: a client has one batch under way");
+        let are_shared =
+            batch.is_shared() && connection.batches.iter().all(|it| it.tag.is_some_and(|tag| tag.is_shared));
+        assert!(connection.batches.is_empty() || are_shared, "P7: only shared batches follow each other");
         let mut first: Vec<Request> = batch.commands.iter().map(|command| Request::decode(command)).collect();
         let tag = batch.tag.map(|tag| tag.on(nonce_of(id).as_bytes()));
-        (connection.batch, connection.tagged) = (batch.number, tag.map(|tag| tag.name.client));
-        connection.unanswered = first.iter().map(|request| (request.origin, request.number)).collect();
+        if !connection.batches.is_empty() {
+            coverage::mark("batch sent behind another one");
+        }
+        if batch.is_shared() && first.iter().any(|request| request.origin != first[0].origin) {
+            coverage::mark("batch shared by clients");
+        }
+        let unanswered = first.iter().map(|request| (request.origin, request.number)).collect();
+        connection.batches.push_back(Batch {
+            number: batch.number,
+            tag,
+            sent_us: now_us,
+            unanswered,
+            answered: None,
+            cut: 0,
+        });
         let (host, life) = connection.to;
         if self.network.is_cut(from.0, host) {
             return self.queue.after(LAST_WORD_US, Event::ForwarderBreaks { connection: id });
@@ -136,7 +163,8 @@ impl Simulation {
     /// The connection that carries a batch, or the outcome if there is none.
     fn connection_for(&mut self, from: End, batch: &Forward) -> Result<u64, BatchOutcome> {
         if let Some(id) = self.forwarders.of_client(from, batch.client) {
-            if self.forwarders.connections[&id].address == batch.address {
+            let found = &self.forwarders.connections[&id];
+            if found.address == batch.address || !found.batches.is_empty() {
                 return Ok(id);
             }
             self.close_forwarder(id);
@@ -152,7 +180,8 @@ impl Simulation {
         };
         if !self.healed && self.forwarders.random.chance(self.plan.breaking_per_mille) {
             coverage::mark("forwarding refused by the leader");
-            let refusals = [BatchOutcome::Declined, BatchOutcome::Refused("BUSY".into())];
+            let mut refusals = vec![BatchOutcome::Declined, BatchOutcome::Refused("BUSY".into())];
+            refusals.extend(batch.is_shared().then_some(BatchOutcome::CannotShare));
             // A gateway needs `raft.follower-proxy yes` on all members.
             return Err(self.forwarders.random.pick(&refusals[usize::from(is_gateway(from.0))..]).clone());
         }
@@ -164,17 +193,8 @@ impl Simulation {
             (self.connections_made, self.machines[host].process.as_mut().expect("it has a node"));
         process.server.connect_node(id);
         let (client, to, address) = (batch.client, (host, process.life), batch.address.clone());
-        let connection = Connection {
-            from,
-            client,
-            to,
-            address,
-            batch: 0,
-            unanswered: VecDeque::new(),
-            tagged: None,
-            there_us: 0,
-            back_us: 0,
-        };
+        let connection =
+            Connection { from, client, to, address, batches: VecDeque::new(), there_us: 0, back_us: 0 };
         self.forwarders.connections.insert(id, connection);
         Ok(id)
     }
@@ -194,37 +214,64 @@ impl Simulation {
 
     pub fn reach_forwarder(&mut self, id: u64, reply: Reply) {
         let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
-        let (Connection { from, client, batch, .. }, answer) = (&*connection, reply.encode());
-        let (from, client, batch) = (*from, *client, *batch);
-        let outcome = match Aside::of(answer.as_bytes(), nonce_of(id).as_bytes()) {
+        let (from, client, answer) = (connection.from, connection.client, reply.encode());
+        let batch = connection.batches.front_mut().expect("P2: a reply has a request");
+        let (number, mut outcome) = (batch.number, None);
+        match Aside::of(answer.as_bytes(), nonce_of(id).as_bytes()) {
             Some(Aside::Redirection(stream_ids)) => {
                 coverage::mark("forwarded command sent back");
+                let batches = std::mem::take(&mut connection.batches);
                 self.close_forwarder(id);
-                BatchOutcome::Elsewhere { stream_ids }
+                let outcome = BatchOutcome::Elsewhere { stream_ids };
+                return batches
+                    .iter()
+                    .for_each(|batch| self.report(from, client, batch.number, outcome.clone()));
             }
-            Some(Aside::Note(words)) => BatchOutcome::Note(words),
+            Some(Aside::Later) => batch.cut += 1,
+            Some(Aside::Note(words)) => outcome = Some(BatchOutcome::Note(words)),
+            None if batch.cut > 0 => return self.break_forwarder(id),
             None => {
-                connection.unanswered.pop_front().expect("P2: a reply has a request");
-                BatchOutcome::Replies(vec![answer.into()])
+                batch.answered = batch.unanswered.pop_front().map(|(origin, _)| origin);
+                outcome = Some(BatchOutcome::Replies(vec![answer.into()]));
             }
-        };
-        self.report(from, client, batch, outcome);
+        }
+        if batch.unanswered.len() == batch.cut {
+            let batch = connection.batches.pop_front().expect("found above");
+            outcome = outcome.or_else(|| Some(self.end_cut(from, &batch)));
+        }
+        outcome.into_iter().for_each(|outcome| self.report(from, client, number, outcome));
+    }
+
+    fn end_cut(&mut self, (host, life): End, batch: &Batch) -> BatchOutcome {
+        coverage::mark("batch cut short");
+        let is_quick = self.now_us() <= batch.sent_us + HARMLESS_DELAY_US;
+        if let Some(process) = self.process_at(host, life) {
+            let harmless =
+                batch.unanswered.iter().filter(|(origin, _)| is_quick || batch.answered == Some(*origin));
+            harmless.for_each(|(origin, number)| process.server.note_harmless_cut(*origin, *number));
+        }
+        BatchOutcome::CutShort
     }
 
     /// The crash handler of a leader writes to the connection whose command is running, behind all earlier replies.
-    pub fn send_blame(&mut self, connection: u64, value: u64) {
+    pub fn send_blame(&mut self, connection: u64, value: u64, culprit: Culprit) {
         let Some(open) = self.forwarders.connections.get(&connection) else { return };
         if !self.network.is_cut(open.to.0, open.from.0) {
-            self.queue.at(open.back_us + 1, Event::Blamed { connection, value });
+            self.queue.at(open.back_us + 1, Event::Blamed { connection, value, culprit });
         }
     }
 
     /// Returns whether the connection is still open.
-    pub fn report_blame(&mut self, id: u64) -> bool {
-        let Some(&Connection { from, client, batch, .. }) = self.forwarders.connections.get(&id) else {
+    pub fn report_blame(&mut self, id: u64, culprit: Culprit) -> bool {
+        let Some(Connection { from, client, batches, .. }) = self.forwarders.connections.get(&id) else {
             return false;
         };
-        self.report(from, client, batch, BatchOutcome::Blamed);
+        let blamed = batches.iter().find_map(|batch| match batch.tag {
+            Some(tag) => Some((batch.number, Some(culprit.position_in(tag.name)?))),
+            None => Some((batch.number, None)),
+        });
+        let (number, position) = blamed.expect("P16: the leader names a command that is under way");
+        self.report(*from, *client, number, BatchOutcome::Blamed { position });
         true
     }
 
@@ -239,8 +286,8 @@ impl Simulation {
 
     /// A node that shuts down closes its sending side, which ends a blocking command. Replies arrive a little longer.
     fn hang_up(&mut self, id: u64) {
-        let Connection { from: (host, life), ref unanswered, .. } = self.forwarders.connections[&id];
-        if let Some(&(origin, _)) = unanswered.front() {
+        let Connection { from: (host, life), ref batches, .. } = self.forwarders.connections[&id];
+        if let Some(&(origin, _)) = batches.front().and_then(|batch| batch.unanswered.front()) {
             self.process_at(host, life).expect("it had a turn").server.note_hang_up(origin);
         }
         self.reset_forwarder(id, [1, 4].map(|hops| hops * self.plan.network.delay_us));
@@ -266,18 +313,21 @@ impl Simulation {
     /// An idle connection ends without a report.
     pub fn break_forwarder(&mut self, id: u64) {
         let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
-        let unanswered = std::mem::take(&mut connection.unanswered);
-        let Connection { from, client, batch, tagged, .. } = *connection;
+        let (from, client, batches) =
+            (connection.from, connection.client, std::mem::take(&mut connection.batches));
         self.close_forwarder(id);
-        if unanswered.is_empty() {
-            return;
-        }
+        batches.into_iter().for_each(|batch| self.lose_batch(id, (from, client), batch));
+    }
+
+    fn lose_batch(&mut self, id: u64, (from, client): (End, u64), lost: Batch) {
+        let Batch { number: batch, tag, unanswered, .. } = lost;
         coverage::mark("forwarded command of unknown outcome");
-        let Some(owner) = tagged else {
+        if tag.is_none() {
             return self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
-        };
+        }
         if let Some(process) = self.process_at(from.0, from.1) {
-            process.server.count_loss(owner);
+            let origins: BTreeSet<u64> = unanswered.iter().map(|(origin, _)| *origin).collect();
+            origins.into_iter().for_each(|origin| process.server.count_loss(origin));
         }
         for (origin, number) in unanswered {
             match self.plan.group {

@@ -12,6 +12,7 @@ use crate::network::Host;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::simulation::{Event, Simulation};
+use redisraft::link::Culprit;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A command may cost so many leaders, if they die without a word.
@@ -91,7 +92,7 @@ impl Simulation {
     }
 
     /// The leader on this machine has executed the poison command with the number `value`.
-    pub fn die_of_poison(&mut self, host: Host, connection: u64, value: u64) {
+    pub fn die_of_poison(&mut self, host: Host, connection: u64, value: u64, culprit: Option<Culprit>) {
         log::info!("dies of poison command {value}");
         assert!(
             !self.forwarding_faults.blamed.contains(&value),
@@ -105,14 +106,15 @@ impl Simulation {
         } else {
             "command killed a second leader"
         });
-        if self.forwarding_faults.random.chance(300) {
-            self.send_blame(connection, value);
+        let speaks = self.forwarding_faults.random.chance(300);
+        if let Some(culprit) = culprit.filter(|_| speaks) {
+            self.send_blame(connection, value, culprit);
         }
         self.crash_as(host, Crash::Process);
     }
 
-    pub fn hear_blame(&mut self, connection: u64, value: u64) {
-        if self.report_blame(connection) {
+    pub fn hear_blame(&mut self, connection: u64, value: u64, culprit: Culprit) {
+        if self.report_blame(connection, culprit) {
             coverage::mark("dying leader named a command");
             self.forwarding_faults.blamed.insert(value);
         }

@@ -186,6 +186,7 @@ pub enum Event {
     EndRedirecting,
     /// The last words of a leader arrive: it dies of the poison command `value` on this connection.
     Blamed {
+        culprit: redisraft::link::Culprit,
         connection: u64,
         value: u64,
     },
@@ -424,7 +425,7 @@ impl Simulation {
             Event::Fork(happening) => self.on_fork(happening),
             Event::ResetConnection => self.reset_connection(),
             Event::EndRedirecting => self.end_redirecting(),
-            Event::Blamed { connection, value } => self.hear_blame(connection, value),
+            Event::Blamed { connection, value, culprit } => self.hear_blame(connection, value, culprit),
             Event::Gateway(event) => self.on_gateway(event),
         }
     }
@@ -746,7 +747,7 @@ impl Simulation {
         let outcome = process.main_turn(local_us, wall_ms, &mut self.random);
         if let Some(poisoned) = outcome.poisoned {
             outcome.deliveries.into_iter().take(poisoned.deliveries).for_each(|it| self.deliver(host, it));
-            return self.die_of_poison(host, poisoned.connection, poisoned.value);
+            return self.die_of_poison(host, poisoned.connection, poisoned.value, poisoned.culprit);
         }
         if self.healed {
             // Some plans send one entry in each round trip.

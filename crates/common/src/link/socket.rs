@@ -25,7 +25,7 @@ pub(super) struct Socket {
     /// Bytes read since the start.
     pub received_bytes: u64,
     /// The last of these, as they were on the wire.
-    last_bytes: [u8; 16],
+    last_bytes: [u8; 32],
     tls: Secrecy,
     readable: bool,
     writable: bool,
@@ -60,7 +60,7 @@ impl Socket {
             input: BytesMut::new(),
             output: SendQueue::default(),
             received_bytes: 0,
-            last_bytes: [0; 16],
+            last_bytes: [0; 32],
             tls: Secrecy::Plain,
             readable: false,
             writable: false,
@@ -204,7 +204,7 @@ impl Socket {
     }
 
     /// Discards one more read of a connection that is about to be closed, and returns the last bytes that were on the wire.
-    pub fn read_last_bytes(&mut self, reactor: &mut Reactor) -> [u8; 16] {
+    pub fn read_last_bytes(&mut self, reactor: &mut Reactor) -> [u8; 32] {
         let length = self.stream.read(&mut reactor.scratch).unwrap_or(0);
         self.keep_last(&reactor.scratch[..length]);
         self.last_bytes

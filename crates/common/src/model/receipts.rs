@@ -4,7 +4,7 @@
 //! batch it has begun, and what it has answered. A node that loses the connection reads both from the log.
 //!
 //! ```text
-//!   the first word of a batch    raft:<origin>.<client>.<number>.<term>.<writes>
+//!   the first word of a batch    raft:<origin>.<client>.<number>.<term>.<writes>, and `+` if clients share it
 //!   an entry                     SET a 1 | RPOP jobs | PING "raft receipts <record><record>.."
 //!   a record                     <origin>.<client>.<number> <begun> <offset> <length> <output>\n
 //!                                <origin>.<client>.<number> closed\n
@@ -218,8 +218,10 @@ mod tests {
 
     #[test]
     fn a_tag_is_read_back() {
-        let tag = Tag { name: OWN, term: 17, writes: 1024 };
-        assert_eq!(Tag::parse(&tag.encode()), Some(tag));
+        for is_shared in [false, true] {
+            let tag = Tag { name: OWN, term: 17, writes: 1024, is_shared };
+            assert_eq!(Tag::parse(&tag.encode()), Some(tag));
+        }
         for word in ["raft:", "raft:1.2.3.4", "raft:1.2.3.4.5.6", "raft:1.2.3.4.x", "1.2.3.4.5"] {
             assert_eq!(Tag::parse(word.as_bytes()), None, "{word}");
         }

@@ -91,9 +91,10 @@ impl Event {
             outcome if report.client == probe::PROBE_CONNECTION => {
                 Event::Probed { number: report.number, result: probe::result_of(outcome) }
             }
-            BatchOutcome::Replies(_) | BatchOutcome::Note(_) | BatchOutcome::Paused { .. } => {
-                Event::BatchServed
-            }
+            BatchOutcome::Replies(_)
+            | BatchOutcome::Note(_)
+            | BatchOutcome::Paused { .. }
+            | BatchOutcome::CutShort => Event::BatchServed,
             _ => Event::BatchFailed,
         }
     }

@@ -1,4 +1,4 @@
-//! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its errands
+//! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`link/forwarding/proof.rs`), and its own commands
 //! (`server/forwarding/sender/script_cache.rs`, `server/forwarding/sender/recovery.rs`).
 
 use crate::link::{challenge, proven_secret, ForwardedSession, DECLINED, ONLY_FOR_NODES};
@@ -10,7 +10,7 @@ use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
-use crate::server::forwarding::Nodes;
+use crate::server::forwarding::{Nodes, Service};
 use crate::server::scripts::{hides_writes, HIDES_WRITES};
 use crate::server::slots::rules::Breach;
 use std::ffi::CStr;
@@ -20,13 +20,13 @@ const PUBLISHER_RULES: [&CStr; 5] = [c"on", c"allchannels", c"+publish", c"+spub
 
 static PUBLISHER: Locked<Option<ModuleUser>> = Locked::new();
 
-fn ask_for_proof(ctx: &Ctx, nodes: &Nodes, is_pipelined: bool) -> Result<Done, String> {
+fn ask_for_proof(ctx: &Ctx, nodes: &Nodes, service: Service) -> Result<Done, String> {
     let nonce = challenge().map_err(|error| format!("ERR the system gives no random numbers: {error}"))?;
-    nodes.greet(ctx.client_id(), &nonce, is_pipelined);
+    nodes.greet(ctx.client_id(), &nonce, service);
     Ok(ctx.reply_bulk(nonce.as_bytes()))
 }
 
-fn offer_receipts(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
+fn offer_receipts(ctx: &Ctx, state: &'static Serving, service: Service) -> Result<Done, String> {
     if ctx.can_block() {
         sender::learn(ctx.client_id());
     }
@@ -38,11 +38,11 @@ fn offer_receipts(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
     if server_settings::has_threads() {
         output::keep_on_main_thread(ctx.client_id());
     }
-    ask_for_proof(ctx, &state.forwarding.nodes, true)
+    ask_for_proof(ctx, &state.forwarding.nodes, service)
 }
 
-/// The answer to an errand that needs the leader, if this server cannot run it now.
-pub fn redirection_of_errand(state: &Serving, client: u64) -> Option<String> {
+/// The answer to a node's own command that needs the leader, if this server cannot run it now.
+pub fn redirection_for_node(state: &Serving, client: u64) -> Option<String> {
     let nodes = &state.forwarding.nodes;
     if !nodes.has(client) {
         return Some(ONLY_FOR_NODES.into());
@@ -54,14 +54,14 @@ pub fn redirection_of_errand(state: &Serving, client: u64) -> Option<String> {
 
 /// `RAFT.FORWARD CLOSE <nonce> <batch>`.
 fn close(ctx: &Ctx, state: &'static Serving, nonce: &[u8], batch: BatchName) -> Result<Done, String> {
-    redirection_of_errand(state, ctx.client_id()).map_or(Ok(()), Err)?;
+    redirection_for_node(state, ctx.client_id()).map_or(Ok(()), Err)?;
     state.forwarding.nodes.close(&mut super::host(state), nonce, batch);
     Ok(ctx.reply_status("OK"))
 }
 
 /// `RAFT.FORWARD RECALL`.
 fn recall(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
-    redirection_of_errand(state, ctx.client_id()).map_or(Ok(()), Err)?;
+    redirection_for_node(state, ctx.client_id()).map_or(Ok(()), Err)?;
     blocking::recall(state);
     Ok(ctx.reply_status("OK"))
 }
@@ -111,7 +111,7 @@ fn become_publisher(ctx: &Ctx) -> bool {
 }
 
 /// `RAFT.FORWARD GIVE <script>` and `RAFT.FORWARD FETCH <hash>`.
-fn run_errand(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]) -> Result<Done, String> {
+fn settle_script(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]) -> Result<Done, String> {
     if !state.forwarding.nodes.is_proven(ctx.client_id()) {
         return Err(ONLY_FOR_NODES.into());
     }
@@ -119,7 +119,7 @@ fn run_errand(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]) -
         return Err(DECLINED.into());
     }
     if verb.is("fetch") {
-        let script = state.forwarding.follower.library.borrow_mut().name(argument);
+        let script = state.forwarding.sender().scripts().name(argument);
         let body = script.as_ref().and_then(|script| script.body());
         return Ok(body.map_or_else(|| ctx.reply_tree(&Tree::Nil), |body| ctx.reply_bulk(body)));
     }
@@ -142,12 +142,13 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
     let nodes = &state.forwarding.nodes;
     let result = match *words {
         [_] if !module_settings::current().follower_proxy => Err(DECLINED.into()),
-        [_] => ask_for_proof(ctx, nodes, false),
-        [_, option] if option.bytes().eq_ignore_ascii_case(b"pipeline") => ask_for_proof(ctx, nodes, true),
-        [_, option] if option.is("receipts") => offer_receipts(ctx, state),
+        [_] => ask_for_proof(ctx, nodes, Service::Single),
+        [_, option] if option.is("pipeline") => ask_for_proof(ctx, nodes, Service::Pipeline),
+        [_, option] if option.is("receipts") => offer_receipts(ctx, state, Service::Pipeline),
+        [_, option] if option.is("batches") => offer_receipts(ctx, state, Service::Batches),
         [_, verb] if verb.is("recall") => recall(ctx, state),
         [_, verb, argument] if verb.is("give") || verb.is("fetch") => {
-            run_errand(ctx, state, verb, argument.bytes())
+            settle_script(ctx, state, verb, argument.bytes())
         }
         // A user may have the name `CLOSE`, but no proof is the name of a batch.
         [_, first, second, third] => match BatchName::parse(third.bytes()).filter(|_| first.is("close")) {

@@ -10,7 +10,7 @@ use crate::server::forwarding::{hash_of, Hash, Patterns, Use};
 use std::cell::RefCell;
 
 enum Doubt {
-    Brought { hash: Hash, body: Vec<u8>, is_loaded: bool },
+    Brought { hash: Hash, body: Vec<u8>, is_kept: bool },
     Flushed,
 }
 
@@ -28,13 +28,12 @@ pub fn note_script(state: &Serving, command: &Filtered) {
     }
     let words: Vec<&[u8]> = (0..4).map_while(|at| command.word(at)).collect();
     let doubt = match Use::of(&words) {
-        Some(Use::Brings { body, is_loaded }) => {
+        Some(Use::Brings { body, is_kept }) => {
             let hash = hash_of(body);
-            let known = state.forwarding.follower.library.borrow_mut().name(&hash);
-            if !is_loaded && known.is_some_and(|script| script.is_here.get()) {
+            if !is_kept && state.forwarding.has_loaded(&hash) {
                 return;
             }
-            Doubt::Brought { hash, body: body.to_vec(), is_loaded }
+            Doubt::Brought { hash, body: body.to_vec(), is_kept }
         }
         Some(Use::Flushes) => Doubt::Flushed,
         _ => return,
@@ -67,17 +66,18 @@ pub fn end_turn(ctx: &Ctx, state: &Serving) {
     let (done, waiting): (Vec<_>, _) =
         state.mirror.scripts.take().into_iter().partition(|(client, _)| client.is_none_or(api::has_run_all));
     state.mirror.scripts.replace(waiting);
-    let library = &state.forwarding.follower.library;
     if done.iter().any(|(_, doubt)| matches!(doubt, Doubt::Flushed)) {
-        let scripts = library.borrow().all();
-        for script in scripts.iter().filter(|script| script.is_here.get() && !has_script(ctx, &script.hash)) {
-            library.borrow_mut().forget(&script.hash);
+        let loaded = state.forwarding.sender().scripts().loaded();
+        for hash in loaded.iter().filter(|hash| !has_script(ctx, hash)) {
+            state.forwarding.sender().scripts().forget(hash);
         }
     }
     for (_, doubt) in done {
         match doubt {
-            Doubt::Brought { hash, body, is_loaded } if has_script(ctx, &hash) => {
-                library.borrow_mut().learn(hash, &body, is_loaded).is_here.set(true)
+            Doubt::Brought { hash, body, is_kept } if has_script(ctx, &hash) => {
+                let mut sender = state.forwarding.sender();
+                sender.scripts().learn(hash, &body, is_kept);
+                sender.scripts().note_loaded(&hash);
             }
             _ => {}
         }

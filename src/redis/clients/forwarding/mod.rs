@@ -3,7 +3,7 @@
 mod leader_side;
 pub mod mirror;
 
-pub use leader_side::{forward_command, redirection_of_errand};
+pub use leader_side::{forward_command, redirection_for_node};
 
 use crate::link::ForwardedSession;
 use crate::model::bridge::receipts::SharedReceipts;
@@ -22,7 +22,7 @@ use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
 use crate::server::commands::Known;
 use crate::server::dispatch::{wrapped, Admits};
-use crate::server::forwarding::{Call, Copies, Description, Effect, Fact, Handles, Host, Route};
+use crate::server::forwarding::{Call, Description, Effect, Fact, Handles, Host, OutputCopies, Route};
 use crate::server::gate::Gate;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +79,7 @@ impl Server<'_> {
     ) -> Option<Done> {
         let Server { ctx, state, command } = self;
         let word = &|index: usize| command.get(index).map(|word| word.bytes());
-        let call =
-            Call { client: ctx.client_id(), class: known.class, word, is_fresh: attempt == Attempt::First };
+        let call = Call { client: ctx.client_id(), known, word, is_fresh: attempt == Attempt::First };
         Some(match decide(&mut self, call)? {
             Route::Taken => Done,
             Route::Refused(reason) => ctx.reply_error(&reason),
@@ -177,10 +176,10 @@ impl Host<Real> for Server<'_> {
             Effect::Doom(id) => state.clients.change(id, |client| client.is_closing = true),
             Effect::CutOff(id) => output::cut_off(id),
             Effect::DisconnectLater(id) => timers::after(state.context, Duration::ZERO, move |_| {
-                state.forwarding.follower.disconnect(&mut host(state), id);
+                state.forwarding.sender().disconnect(&mut host(state), id);
             }),
             Effect::StartTimer(time) => {
-                timers::after(ctx, time, move |_| state.forwarding.follower.timer_fired())
+                timers::after(ctx, time, move |_| state.forwarding.sender().timer_fired())
             }
             Effect::Began => {
                 signals::set_forwarding(true);
@@ -209,7 +208,7 @@ impl Host<Real> for Server<'_> {
         &self.state.bridge.receipts
     }
 
-    fn copies(&self) -> &Copies {
+    fn copies(&self) -> &OutputCopies {
         output::copies()
     }
 

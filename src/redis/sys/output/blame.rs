@@ -1,10 +1,10 @@
 //! Tells a forwarding node that its command has crashed or stalled this server (P16 in `server/forwarding/sender/suspicion.rs`).
 
 use super::{Client, OUTLET};
-use crate::link::BLAME;
+use crate::link::Culprit;
 use crate::server::gate::{Gate, Socket};
 use nix::sys::socket::{send, shutdown, MsgFlags, Shutdown};
-use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const NONE: Socket = -1;
@@ -13,11 +13,14 @@ const PATIENCE_MS: u32 = 25;
 
 /// The socket of the forwarded command that the main thread is running.
 static RUNNING: AtomicI32 = AtomicI32::new(NONE);
+/// The [`Culprit`] that names this command.
+static CULPRIT: AtomicU64 = AtomicU64::new(Culprit::UNNAMED.0);
 
-/// The main thread begins a command of this forwarding node, or other work.
+/// The main thread begins this command of a forwarding node, or other work.
 #[inline]
-pub fn set_running(node: Option<Client>) {
-    RUNNING.store(node.map_or(NONE, |client| client.connection().fd()), Relaxed);
+pub fn set_running(command: Option<(Client, Culprit)>) {
+    command.into_iter().for_each(|(_, culprit)| CULPRIT.store(culprit.0, Relaxed));
+    RUNNING.store(command.map_or(NONE, |(node, _)| node.connection().fd()), Relaxed);
 }
 
 /// To be called before the gate learns that the socket is closed, as its number may then pass to another client.
@@ -25,7 +28,7 @@ pub(super) fn forget(socket: Socket) {
     let _ = RUNNING.compare_exchange(socket, NONE, Relaxed, Relaxed);
 }
 
-/// Ends the connection of the running command with [`BLAME`], if a node has forwarded that command. Any thread may call
+/// Ends the connection of the running command with its [`Culprit`], if a node has forwarded that command. Any thread may call
 /// this, also in a signal handler.
 pub fn name_running() {
     for _ in 0..PATIENCE_MS {
@@ -42,7 +45,8 @@ fn try_send() -> bool {
         let socket = RUNNING.load(Relaxed);
         if socket != NONE && !gate.has_parcel(socket) {
             // If the socket is full or broken, the node treats this leader as one that has died without a word.
-            let _ = send(socket, &BLAME, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL);
+            let last_bytes = Culprit(CULPRIT.load(Relaxed)).last_bytes();
+            let _ = send(socket, &last_bytes, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL);
             let _ = shutdown(socket, Shutdown::Write);
             forget(socket);
         }

@@ -26,7 +26,7 @@ pub use clients::{
 pub use layout::{find, is_yielding, sharing_pauses, stream_offset, Client};
 pub use sockets::System;
 
-use crate::server::forwarding::Copies;
+use crate::server::forwarding::OutputCopies;
 use crate::server::gate::{Gate, Moment, Outlet, Socket, Written};
 use std::sync::atomic::{fence, Ordering};
 use std::sync::{LazyLock, OnceLock};
@@ -45,8 +45,8 @@ pub fn outlet() -> &'static Outlet<System> {
     OUTLET.get().expect("started at load")
 }
 
-pub fn copies() -> &'static Copies {
-    static COPIES: LazyLock<Copies> = LazyLock::new(Copies::default);
+pub fn copies() -> &'static OutputCopies {
+    static COPIES: LazyLock<OutputCopies> = LazyLock::new(OutputCopies::default);
     &COPIES
 }
 

@@ -223,8 +223,12 @@ impl Server {
         if let (Step::Poison { value, .. }, true, None) =
             (&request.step, self.may_be_poisoned, &turn.outcome.poisoned)
         {
-            turn.outcome.poisoned =
-                Some(Poisoned { value: *value, connection: id, deliveries: turn.outcome.deliveries.len() });
+            turn.outcome.poisoned = Some(Poisoned {
+                value: *value,
+                connection: id,
+                culprit: self.proxy.forwarding.nodes.culprit(id),
+                deliveries: turn.outcome.deliveries.len(),
+            });
         }
         if known.is_script && !command.is_wrapped {
             coverage::mark("command of a script filtered");

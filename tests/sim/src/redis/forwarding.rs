@@ -13,7 +13,7 @@ use redisraft::model::status::{State, Status};
 use redisraft::server::commands::{self, Known};
 use redisraft::server::dispatch::Admits;
 use redisraft::server::forwarding::{
-    self, Call, Copies, Description, Effect, Fact, Forwarding, Handles, Route,
+    self, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route, Service,
 };
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct Proxy {
     pub forwarding: Rc<Forwarding<Proxy>>,
-    pub copies: Copies,
+    pub copies: OutputCopies,
     /// The node has been given a snapshot in the place of entries.
     pub has_skipped_entries: bool,
     /// Some member may run a release without receipts.
@@ -38,6 +38,10 @@ pub struct Proxy {
     draining_until_us: Option<u64>,
     /// The clients to disconnect at the end of the turn.
     doomed: Vec<u64>,
+    /// The connections of other nodes.
+    nodes: Vec<u64>,
+    /// The counts at the end of the last turn.
+    counts: Counts,
 }
 
 impl Proxy {
@@ -65,7 +69,8 @@ impl Server {
     /// Another node has connected, and has proven that it is one.
     pub fn connect_node(&mut self, connection: u64) {
         self.connect(connection, false);
-        self.proxy.forwarding.nodes.greet(connection, &nonce_of(connection), true);
+        self.proxy.forwarding.nodes.greet(connection, &nonce_of(connection), Service::Batches);
+        self.proxy.nodes.push(connection);
         self.proxy.forwarding.nodes.admit(connection, Default::default(), false);
     }
 
@@ -81,8 +86,8 @@ impl Server {
     pub(super) fn is_claimed(&mut self, id: u64, step: &Step, known: &Known, turn: &mut Turn) -> bool {
         let name = step.name();
         self.forwarding(turn, |forwarding, host| {
-            forwarding.follower.continues_burst(known, || Some(id))
-                || forwarding.claim(host, || Some(id), name, || None, known.class).is_some()
+            forwarding.continues_burst(known, || Some(id))
+                || forwarding.claim(host, || Some(id), name, |_| None, known.class).is_some()
         })
     }
 
@@ -92,9 +97,9 @@ impl Server {
         let (arguments, is_read_here) = (request.arguments(), self.is_read_here(id, request));
         let words = [request.step.name(), &arguments];
         let word = &|index: usize| words.get(index).copied();
-        let call = Call { client: id, class: request.step.known().class, word, is_fresh };
+        let call = Call { client: id, known: &request.step.known(), word, is_fresh };
         let route = self.forwarding(turn, |forwarding, host| {
-            if is_fresh && forwarding.follower.accept_in_burst(|| id, words.into_iter(), |()| true) {
+            if is_fresh && forwarding.accept_in_burst(|| id, words.into_iter(), |()| true) {
                 coverage::mark("command forwarded in a burst");
                 return Some(Route::Taken);
             }
@@ -108,7 +113,7 @@ impl Server {
         let arguments = request.arguments();
         let words = [request.step.name(), &arguments];
         let word = &|index: usize| words.get(index).copied();
-        let call = Call { client: id, class: request.step.known().class, word, is_fresh: false };
+        let call = Call { client: id, known: &request.step.known(), word, is_fresh: false };
         let route = self.forwarding(turn, |forwarding, host| forwarding.redirect(host, call));
         if !self.follow_route(id, request, route) {
             self.reply(id, request.number, Reply::NoLeader);
@@ -135,38 +140,39 @@ impl Server {
     /// Runs the timers of forwarding, and sends the commands of this turn.
     pub(super) fn send_forwarded(&mut self, turn: &mut Turn) {
         let now_us = turn.now_us;
-        self.forwarding(turn, |Forwarding { follower, .. }, host| {
+        self.forwarding(turn, |forwarding, host| {
             if host.server.proxy.timer_us.take_if(|at_us| *at_us <= now_us).is_some() {
-                follower.timer_fired();
+                forwarding.sender().timer_fired();
             }
             if host.server.proxy.draining_until_us.take_if(|at_us| *at_us <= now_us).is_some() {
-                follower.resume();
+                forwarding.sender().resume();
             }
             if host.server.proxy.is_due && host.server.is_disturbed(5) {
                 coverage::mark("forwarding drained for a shutdown");
                 host.server.proxy.draining_until_us = Some(now_us + host.server.random.long_tailed(20_000));
-                follower.drain(host, false);
+                forwarding.sender().drain(host, false);
             }
             for id in std::mem::take(&mut host.server.proxy.doomed) {
-                follower.disconnect(host, id);
+                forwarding.sender().disconnect(host, id);
             }
             let is_leaderless = |status: &Status| status.leader_id.is_none() || status.leader_is_silent;
-            if follower.outstanding() > 0 && is_leaderless(&host.turn.bridge.status()) {
+            if forwarding.counts().outstanding > 0 && is_leaderless(&host.turn.bridge.status()) {
                 host.server.proxy.leaderless_us = now_us;
             }
-            follower.end_turn(host);
-            let is_gateway = follower.recovered.get() > 0 && host.turn.bridge.status().gateway.is_some();
-            let counts = [
-                (
-                    &follower.recovered,
-                    if is_gateway { "reply taken from a tap" } else { "reply taken from the log" },
-                ),
-                (&follower.resent, "command in doubt sent again"),
-            ];
-            counts
-                .into_iter()
-                .filter(|(count, _)| count.take() > 0)
-                .for_each(|(_, name)| coverage::mark(name));
+            forwarding.sender().end_turn(host);
+            let counts = forwarding.counts();
+            let before = std::mem::replace(&mut host.server.proxy.counts, counts);
+            if counts.recovered > before.recovered {
+                let is_gateway = host.turn.bridge.status().gateway.is_some();
+                coverage::mark(if is_gateway {
+                    "reply taken from a tap"
+                } else {
+                    "reply taken from the log"
+                });
+            }
+            if counts.resent > before.resent {
+                coverage::mark("command in doubt sent again");
+            }
         });
         self.proxy.is_due = false;
     }
@@ -186,6 +192,15 @@ impl Server {
                 "P14: {request:?} is sent again after its client has closed"
             );
             client.sent_through = client.sent_through.max(request.number);
+        }
+    }
+
+    /// The leader has cut this request off at once, or behind replies to its own client. That is no interruption (P14).
+    pub fn note_harmless_cut(&mut self, origin: u64, number: u64) {
+        for client in self.connections.values_mut().filter(|one| one.serves == origin) {
+            if client.forwarded.iter().any(|(forwarded, _)| *forwarded == number) {
+                client.sent_through = client.sent_through.min(number.saturating_sub(1));
+            }
         }
     }
 
@@ -333,7 +348,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         &self.turn.bridge.receipts
     }
 
-    fn copies(&self) -> &Copies {
+    fn copies(&self) -> &OutputCopies {
         &self.server.proxy.copies
     }
 
@@ -359,8 +374,12 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
         None
     }
 
-    fn backlog(&self, _: u64) -> usize {
-        0
+    /// Now and then the replies to another node seem long, so that the leader cuts its batch.
+    fn backlog(&self, id: u64) -> usize {
+        let seems_long = self.turn.now_us.is_multiple_of(23)
+            && self.server.proxy.nodes.contains(&id)
+            && self.is(Fact::HasReplies(id));
+        usize::from(seems_long) * (4 << 20)
     }
 
     fn bytes_in_socket(&self, _: u64) -> usize {

@@ -5,7 +5,7 @@ use super::server::{Delivery, Server, Turn};
 use super::subscriber::{Subscriber, SUBSCRIBER};
 use crate::coverage;
 use crate::random::Random;
-use redisraft::server::forwarding::Copies;
+use redisraft::server::forwarding::OutputCopies;
 use redisraft::server::gate::{Client, Limits, Moment, Parcel, Sent, Socket, Written};
 use std::collections::VecDeque;
 use std::ops::RangeBounds;
@@ -28,6 +28,9 @@ pub fn client(id: u64) -> Client {
 pub struct Output {
     /// The replies that have not reached the socket as a whole.
     replies: VecDeque<(u64, Reply)>,
+    /// The origins of their requests, and that of the present request. A node's connection serves many.
+    origins: VecDeque<u64>,
+    pub origin: u64,
     /// The output from the first placeholder on. Each `None` is one.
     reserved: VecDeque<Option<(u64, Reply)>>,
     /// The bytes that the server has produced, has written, and that have reached the socket.
@@ -62,6 +65,7 @@ impl Output {
         while let Some(reply) = self.reserved.front_mut().and_then(Option::take) {
             self.reserved.pop_front();
             self.replies.push_back(reply);
+            self.origins.push_back(self.origin);
             self.produced += REPLY_BYTES;
         }
     }
@@ -70,10 +74,14 @@ impl Output {
         self.written < self.produced || !self.reserved.is_empty()
     }
 
-    /// The numbers of the requests whose replies the server has not written as a whole.
-    fn unwritten(&self) -> impl Iterator<Item = u64> + '_ {
+    /// The origins and numbers of the requests whose replies the server has not written as a whole.
+    fn unwritten(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let written = self.written / REPLY_BYTES - self.sent / REPLY_BYTES;
-        self.replies.range(written as usize..).map(|(number, _)| *number)
+        self.origins
+            .iter()
+            .zip(&self.replies)
+            .skip(written as usize)
+            .map(|(origin, (number, _))| (*origin, *number))
     }
 
     pub fn can_write(&self) -> bool {
@@ -86,7 +94,7 @@ impl Output {
     }
 
     /// The copy for a receipt gets each reply when its last byte is written.
-    fn wrote(&mut self, count: usize, socket: Socket, copies: &Copies) {
+    fn wrote(&mut self, count: usize, socket: Socket, copies: &OutputCopies) {
         let whole = |bytes: u64| (bytes / REPLY_BYTES - self.sent / REPLY_BYTES) as usize;
         if let Some(number) = copies.of(socket) {
             for (_, reply) in self.replies.range(whole(self.written)..whole(self.written + count as u64)) {
@@ -103,6 +111,7 @@ impl Output {
             self.sent += 1;
             if self.sent.is_multiple_of(REPLY_BYTES) {
                 let (number, reply) = self.replies.pop_front().expect("only replies are written");
+                self.origins.pop_front();
                 deliveries.push(Delivery::Reply { connection, number, reply });
             }
         }
@@ -135,10 +144,7 @@ impl Server {
         self.write_to(id..=id, Moment { offset: self.stream.offset, is_yielding: false }, turn);
         self.gate.end_flush(client(id));
         if self.gate.kept_bytes() >= self.limits.per_client {
-            let connection = &self.connections[&id];
-            turn.outcome
-                .unlogged
-                .extend(connection.output.unwritten().map(|number| (connection.serves, number)));
+            turn.outcome.unlogged.extend(self.connections[&id].output.unwritten());
         }
     }
 

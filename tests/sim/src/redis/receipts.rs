@@ -10,7 +10,7 @@ use redisraft::model::bridge::receipts::WatchQuestion;
 use redisraft::model::bridge::{Answer, Ticket, ToNode};
 use redisraft::model::receipts::{BatchName, Logged, Tag};
 use redisraft::model::touched::name_of;
-use redisraft::server::forwarding::{Disconnect, OwnTransactions, SINCE};
+use redisraft::server::forwarding::{Disconnect, LocalTransactions, SINCE};
 
 /// When nothing is wrong any more and a leader is heard, the log tells the outcome of a command within this time.
 const MAX_DOUBT_US: u64 = 5_000_000;
@@ -32,7 +32,8 @@ impl Server {
             }
             Step::OfNode(_) => false,
             _ => {
-                self.connections.get_mut(&id).expect("it asks").serves = request.origin;
+                let connection = self.connections.get_mut(&id).expect("it asks");
+                (connection.serves, connection.output.origin) = (request.origin, request.origin);
                 false
             }
         }
@@ -40,11 +41,16 @@ impl Server {
 
     pub(super) fn note_own(&mut self, id: u64, request: &Request, is_claimed: bool, turn: &mut Turn) {
         let (record, known) = (self.clients.get(id), request.step.known());
-        if OwnTransactions::concerns(&record, &known) {
+        if LocalTransactions::concerns(&record, &known) {
             let arguments = request.arguments();
             self.forwarding(turn, |all, host| {
-                let committed = all.own_position(host, id).filter(|_| !is_claimed);
-                all.own.note((id, &record), &known, [request.step.name(), &arguments].into_iter(), committed)
+                let committed = all.local_position(host, id).filter(|_| !is_claimed);
+                all.local.note(
+                    (id, &record),
+                    &known,
+                    [request.step.name(), &arguments].into_iter(),
+                    committed,
+                )
             });
         }
     }
@@ -82,7 +88,7 @@ impl Server {
                 self.forwarding(turn, |all, host| all.nodes.close(host, nonce, batch));
                 self.reply(id, 0, Reply::Ok);
             }
-            _ => panic!("{words:?} is no errand"),
+            _ => panic!("{words:?} is no command of a node"),
         }
     }
 
@@ -127,9 +133,10 @@ impl Server {
         }
     }
 
-    /// A connection to the leader is lost with a batch of this client.
-    pub fn count_loss(&mut self, id: u64) {
-        let unanswered = self.connections.get_mut(&id).into_iter().flat_map(|one| &mut one.forwarded);
+    /// A connection to the leader is lost with requests of this origin.
+    pub fn count_loss(&mut self, origin: u64) {
+        let clients = self.connections.values_mut().filter(|one| one.serves == origin);
+        let unanswered = clients.flat_map(|one| &mut one.forwarded);
         unanswered.for_each(|(_, losses)| *losses += 1);
     }
 
@@ -140,7 +147,7 @@ impl Server {
 
     pub(super) fn take_logged(&mut self, logged: Vec<Logged>, turn: &mut Turn) {
         self.proxy.has_skipped_entries |= logged.contains(&Logged::Gap);
-        self.forwarding(turn, |all, host| all.follower.logged(host, logged));
+        self.forwarding(turn, |all, host| all.sender().logged(host, logged));
     }
 
     /// A command of a surviving node's client is answered, but for the bounds that the manual states.

@@ -50,7 +50,7 @@ impl Server {
             ToMain::RolledBack { keys } => self.rollbacks.ended(&keys),
             ToMain::Slice { epoch, attempt, order } => self.saver.slicer.ask(epoch, attempt, *order),
             ToMain::Forwarded(report) => {
-                self.forwarding(turn, |all, host| all.follower.answered(host, report))
+                self.forwarding(turn, |all, host| all.sender().answered(host, report))
             }
             ToMain::Logged(logged) => self.take_logged(logged, turn),
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
@@ -61,7 +61,7 @@ impl Server {
                 if leader_elsewhere(&turn.bridge.status()).is_some() {
                     self.wake_waiters();
                 }
-                self.forwarding(turn, |all, host| all.follower.leader_changed(host));
+                self.forwarding(turn, |all, host| all.sender().leader_changed(host));
             }
             ToMain::Answer { ticket, answer } => {
                 self.open_tickets.remove(&ticket);
@@ -114,7 +114,7 @@ impl roles::Host for Host<'_, '_> {
         self.server.wake_waiters();
         self.server.wake_readers();
         self.server.end_readers_waits();
-        self.server.forwarding(self.turn, |all, host| all.follower.end_waits(host));
+        self.server.forwarding(self.turn, |all, host| all.sender().end_waits(host));
         self.server.are_waking()
     }
 

@@ -86,6 +86,8 @@ pub struct Outcome {
 
 /// The server has died of a poison command in the middle of its turn.
 pub struct Poisoned {
+    /// How the server names the command, if a node has forwarded it.
+    pub culprit: Option<redisraft::link::Culprit>,
     pub value: u64,
     pub connection: u64,
     /// So many of the turn's deliveries had left by then.

@@ -1,13 +1,11 @@
 //! What forwarding asks of the real or the simulated server.
 
-use super::local_transactions::Description;
-use super::output_copies::Copies;
-use super::sender::pipeline::Disconnect;
+use super::output_copies::OutputCopies;
 use crate::link::ForwardedSession;
 use crate::model::bridge::receipts::SharedReceipts;
 use crate::model::bridge::ToLinks;
 use crate::model::status::Status;
-use crate::server::commands::Class;
+use crate::server::commands::Known;
 use crate::server::dispatch::Admits;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,15 +96,15 @@ pub enum Effect<'a, H: Handles> {
     Doom(u64),
     /// Closes the connection without a byte of what is in its output.
     CutOff(u64),
-    /// Calls `Follower::disconnect` at the end of the turn.
+    /// Calls `Sender::disconnect` at the end of the turn.
     DisconnectLater(u64),
-    /// Calls `Follower::timer_fired` after this time.
+    /// Calls `Sender::timer_fired` after this time.
     StartTimer(Duration),
     /// A command is to be sent: the turn must end, and a signal must wait for the reply.
     Began,
     /// A signal need not wait for replies any more.
     GaveUp,
-    /// Calls `Follower::user_changed` when the calling client changes its user.
+    /// Calls `Sender::user_changed` when the calling client changes its user.
     WatchUser,
     /// The filter finds out where the server keeps the sender of a command.
     LearnSender(u64),
@@ -122,11 +120,45 @@ pub enum Effect<'a, H: Handles> {
     Explain(u64, Disconnect),
 }
 
+/// Why a client must be disconnected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Disconnect {
+    #[error(
+        "the leader had its command and did not answer, and a node of an earlier release prevents receipts"
+    )]
+    NoReceipts,
+    #[error("the leader had its command and did not answer, and the log here may lack its receipt")]
+    Gap,
+    #[error("the leader has begun its command, and has logged no reply")]
+    NoReply,
+    #[error("the leader had its command and did not answer, and no leader has told the outcome in time")]
+    TimedOut,
+    #[error("the leader closes the connection each time that it gets its command")]
+    Repeated,
+    #[error("it has closed its connection while its command was waiting for a leader")]
+    HungUp,
+    #[error("this node shuts down while it waits for a key")]
+    Shutdown,
+    #[error("its transaction cannot be continued")]
+    Transaction,
+    #[error("this node's server was busy for longer than busy-reply-threshold, and may have taken a part of its transaction")]
+    Busy,
+}
+
+/// What the server says of a client.
+pub struct Description {
+    pub forwarded_session: ForwardedSession,
+    /// How many commands it has queued, if it is after `MULTI`. It queues none once the transaction is bound to fail.
+    pub queued: Option<usize>,
+    /// A key that it watches has changed.
+    pub is_dirty: bool,
+}
+
 /// A command that the server is running.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
     pub client: u64,
-    pub class: Class,
+    pub known: &'a Known,
     /// The word at an index, from the name on.
     pub word: &'a dyn Fn(usize) -> Option<&'a [u8]>,
     /// The command has not waited yet.
@@ -143,7 +175,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// All calls are synchronous, and the server may call back.
+/// All calls are synchronous. The server frees no client during a call, so the sender is never entered twice: only the
+/// filter may run, and it takes a busy sender for an idle one.
 pub trait Host<H: Handles> {
     /// Reads a monotonic clock.
     fn now(&self) -> Duration;
@@ -156,7 +189,7 @@ pub trait Host<H: Handles> {
     fn is(&self, fact: Fact) -> bool;
     fn carry_out(&mut self, effect: Effect<H>);
     fn receipts(&self) -> &SharedReceipts;
-    fn copies(&self) -> &Copies;
+    fn copies(&self) -> &OutputCopies;
     /// The end of the replication stream.
     fn stream_offset(&self) -> u64;
     /// Returns `None` for a client whose transaction must end here, such as one in the middle of a command.
@@ -191,4 +224,18 @@ pub trait Host<H: Handles> {
     fn authorize(&self) -> Result<Option<H::User>, String>;
     /// Blocks the calling client, unless the server refuses.
     fn block(&mut self) -> Option<H::Blocked>;
+}
+
+/// Whether this node forwards data commands while it does not lead.
+pub fn is_on<H: Handles>(host: &impl Host<H>) -> bool {
+    host.is(Fact::IsMember) && host.is(Fact::Proxies)
+}
+
+/// Why a client is disconnected whose transaction this node's server keeps.
+pub fn why_transaction_ends<H: Handles>(host: &impl Host<H>, client: u64) -> Disconnect {
+    if host.is(Fact::IsSuspected(client)) {
+        Disconnect::Busy
+    } else {
+        Disconnect::Transaction
+    }
 }

@@ -1,11 +1,11 @@
 //! The open transactions of the leader's own clients. Its server keeps them, and shows nobody their commands. So they are
 //! written down here, and become forwarded ones when the leadership ends.
 
-use super::sender::pipeline::words_of;
+use super::command::{can_be_queued, words_of};
+use super::host::Description;
 use super::sender::replay::{self, Replay, MAX_BYTES};
-use super::sender::transaction::{can_be_queued, Verb};
+use super::sender::transaction::Verb;
 use crate::consensus::Index;
-use crate::link::ForwardedSession;
 use crate::resp::{effects, write_array_header, write_bulk};
 use crate::server::clients::Client;
 use crate::server::commands::{Class, Known, Step};
@@ -14,17 +14,8 @@ use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// What the server says of a client.
-pub struct Description {
-    pub forwarded_session: ForwardedSession,
-    /// How many commands it has queued, if it is after `MULTI`. It queues none once the transaction is bound to fail.
-    pub queued: Option<usize>,
-    /// A key that it watches has changed.
-    pub is_dirty: bool,
-}
-
 #[derive(Default)]
-pub struct Own {
+pub struct LocalTransaction {
     /// Each `WATCH`, then `MULTI` and the commands after it.
     commands: Vec<u8>,
     /// For each `WATCH`, an entry that was committed before it.
@@ -34,10 +25,10 @@ pub struct Own {
 
 /// A transaction that no other node could continue is not here.
 #[derive(Default)]
-pub struct OwnTransactions(RefCell<FxHashMap<u64, Own>>);
+pub struct LocalTransactions(RefCell<FxHashMap<u64, LocalTransaction>>);
 
-impl OwnTransactions {
-    /// Whether [`OwnTransactions::note`] must see this command. `record` is from before it.
+impl LocalTransactions {
+    /// Whether [`LocalTransactions::note`] must see this command. `record` is from before it.
     #[inline]
     pub fn concerns(record: &Client, known: &Known) -> bool {
         known.class == Class::Transaction || record.watches || record.transaction.is_some()
@@ -54,9 +45,9 @@ impl OwnTransactions {
         let mut all = self.0.borrow_mut();
         let is_queuing = record.transaction.is_some();
         if !is_queuing && !record.watches {
-            all.insert(id, Own::default());
+            all.insert(id, LocalTransaction::default());
         }
-        let Some(own) = all.get_mut(&id) else { return };
+        let Some(local) = all.get_mut(&id) else { return };
         let name = words.clone().next().unwrap_or_default();
         let changes_session =
             || [&b"select"[..], b"auth", b"hello"].iter().any(|it| name.eq_ignore_ascii_case(it));
@@ -66,18 +57,18 @@ impl OwnTransactions {
                 return drop(all.remove(&id))
             }
             (_, _) if is_queuing && can_be_queued(name, known.class) => {
-                own.queued = own.queued.map(|it| it + 1)
+                local.queued = local.queued.map(|it| it + 1)
             }
             (_, step) if is_queuing || step == Step::Unwatch || changes_session() => {
                 return drop(all.remove(&id))
             }
-            (Some(index), Step::Watch) => own.watched_since.push(index),
-            (_, Step::Multi) => own.queued = Some(0),
+            (Some(index), Step::Watch) => local.watched_since.push(index),
+            (_, Step::Multi) => local.queued = Some(0),
             _ => return,
         }
-        write_array_header(&mut own.commands, words.len());
-        words.for_each(|word| write_bulk(&mut own.commands, word));
-        if own.commands.len() > MAX_BYTES {
+        write_array_header(&mut local.commands, words.len());
+        words.for_each(|word| write_bulk(&mut local.commands, word));
+        if local.commands.len() > MAX_BYTES {
             all.remove(&id);
         }
     }
@@ -87,14 +78,14 @@ impl OwnTransactions {
     }
 
     /// In the order of the clients' ids.
-    pub fn take(&self) -> Vec<(u64, Own)> {
+    pub fn take(&self) -> Vec<(u64, LocalTransaction)> {
         let mut all: Vec<_> = self.0.take().into_iter().collect();
         all.sort_by_key(|(id, _)| *id);
         all
     }
 }
 
-impl Own {
+impl LocalTransaction {
     /// Returns `None` if the server has refused `MULTI`, or has taken one unseen.
     pub fn into_replay(self, description: Description) -> Option<Replay> {
         let Description { forwarded_session, queued, is_dirty } = description;

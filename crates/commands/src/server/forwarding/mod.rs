@@ -1,8 +1,15 @@
 //! Forwarding: the leader's server executes commands that clients have sent to another node. `PUBLISH` and `SPUBLISH`
 //! are always forwarded, data commands with `raft.follower-proxy yes`.
 //!
-//! The filter asks [`Follower::continues_burst`] and [`Forwarding::claim`]. `RAFT <command>` asks
-//! [`Follower::accept_in_burst`] and [`Forwarding::run`] first, and [`Forwarding::redirect`] before it answers `-MOVED`.
+//! | file or folder | job |
+//! |---|---|
+//! | `sender/` | the node that forwards |
+//! | `leader/` | the node that executes |
+//! | `local_transactions.rs` | the transactions of a leader's own clients, which pass to the sender at a hand-over |
+//! | `host.rs`, `command.rs`, `output_copies.rs` | what both sides stand on |
+//!
+//! The filter asks [`Forwarding::continues_burst`] and [`Forwarding::claim`]. `RAFT <command>` asks
+//! [`Forwarding::accept_in_burst`] and [`Forwarding::run`] first, and [`Forwarding::redirect`] before it answers `-MOVED`.
 //! A [`Host`] carries the decisions out, on the real or the simulated server.
 //!
 //! Invariants:
@@ -14,14 +21,15 @@
 //! * P4: A command runs as the user, in the database and with the protocol that its client had when it came.
 //! * P5: A node that shuts down sends no command whose reply it will not pass on.
 //! * P6: A client that tracks keys is told of each change that a reply does not show, and after that reply.
-//! * P7: A connection to the leader passes to another client only without a command, a transaction or a watched key.
+//! * P7: A connection to the leader carries commands of another client only without a transaction or a watched key.
 //! * P8: A script that a client of this node has loaded or run is in the cache of whichever server executes its commands.
 //! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
 //! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection.
 //!
-//! P9 is in `issuer.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, P15 in
-//! `link/forwarding/tag.rs`, P16 in `suspicion.rs`, and P17 and P18 in `flow.rs`.
+//! P9 and P19 are in `leader/receipts.rs`, P11 in `model/receipts.rs`, P12 and P13 in `node/timeline/`, and P15 in
+//! `link/forwarding/tag.rs`. In `sender/`, P16 is in `suspicion.rs`, P17 and P18 in `flow.rs`, and P20 to P22 in `sharing.rs`.
 
+mod command;
 mod host;
 mod leader;
 mod local_transactions;
@@ -30,65 +38,91 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
-pub use host::{Call, Effect, Fact, Handles, Host};
-pub use leader::Nodes;
-pub use local_transactions::{Description, OwnTransactions};
-pub use output_copies::Copies;
+pub use command::{stream_ids, Route, Word};
+pub use host::{Call, Description, Disconnect, Effect, Fact, Handles, Host};
+pub use leader::{Nodes, Service};
+pub use local_transactions::LocalTransactions;
+pub use output_copies::OutputCopies;
 pub use sender::replay::SINCE;
 pub use sender::script_cache::{hash_of, Hash, Use};
 pub use sender::subscribers::Patterns;
-pub use sender::Follower;
+pub use sender::{Counts, Sender};
 
-use super::commands::Class;
+use super::commands::{Class, Known};
 use super::dispatch::Admits;
 use super::scripts;
 use crate::limits::Secret;
 use crate::model::status::State;
+use command::is_for_scripts;
+use host::{is_on, why_transaction_ends};
 use leader::Admission;
-pub use sender::pipeline::{stream_ids, Disconnect};
-use sender::sentinel_pause::Switch;
-
-/// The word that the filter puts before a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Word {
-    Raft,
-    /// The command is refused for lack of rights.
-    Denied,
-}
-
-/// What is left to do for a wrapped command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Route {
-    /// Nothing: it is answered later, or its client is disconnected.
-    Taken,
-    /// It is answered with this error.
-    Refused(String),
-    /// The module executes it, although it is no data command.
-    Execute,
-    /// The client is told to send it to this node again.
-    SendHere,
-    /// The message goes to the subscribers of this node alone.
-    PublishHere,
-}
+use std::cell::{RefCell, RefMut};
 
 pub struct Forwarding<H: Handles> {
-    pub follower: Follower<H>,
+    sender: RefCell<Sender<H>>,
     pub nodes: Nodes,
-    pub own: OwnTransactions,
+    pub local: LocalTransactions,
 }
 
 impl<H: Handles> Default for Forwarding<H> {
     fn default() -> Self {
-        Forwarding { follower: Follower::default(), nodes: Nodes::default(), own: OwnTransactions::default() }
+        Forwarding {
+            sender: RefCell::default(),
+            nodes: Nodes::default(),
+            local: LocalTransactions::default(),
+        }
     }
 }
 
 impl<H: Handles> Forwarding<H> {
+    pub fn sender(&self) -> RefMut<'_, Sender<H>> {
+        self.sender.borrow_mut()
+    }
+
+    /// Asks the sender about a command that the filter sees. A command that the sender has itself given to the server is
+    /// not forwarded, and gets the default answer.
+    #[inline]
+    fn ask_sender<T: Default>(&self, ask: impl FnOnce(&mut Sender<H>) -> T) -> T {
+        self.sender.try_borrow_mut().map_or_else(|_| T::default(), |mut sender| ask(&mut sender))
+    }
+
+    /// To be called by the filter for each command. Returns whether the command needs nothing but `RAFT` before it.
+    #[inline]
+    pub fn continues_burst(&self, known: &Known, client: impl FnOnce() -> Option<u64>) -> bool {
+        self.ask_sender(|sender| sender.continues_burst(known, client))
+    }
+
+    /// Takes the command of the calling client if it continues a burst. Any other command must take the full way.
+    #[inline]
+    pub fn accept_in_burst<'w>(
+        &self,
+        client: impl FnOnce() -> u64,
+        words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
+        may_run: impl FnOnce(&H::User) -> bool,
+    ) -> bool {
+        self.ask_sender(|sender| sender.accept_in_burst(client, words, may_run))
+    }
+
+    /// `INFO` may be called at any time, as by the report of a crash.
+    pub fn counts(&self) -> Counts {
+        self.ask_sender(|sender| sender.counts())
+    }
+
+    /// Whether the leader queues the client's commands.
+    pub fn is_queuing(&self, client: u64) -> bool {
+        self.ask_sender(|sender| sender.is_queuing(client))
+    }
+
+    /// Whether this node's server is known to have the script. That counts as a use of the script.
+    pub fn has_loaded(&self, hash: &Hash) -> bool {
+        self.ask_sender(|sender| sender.scripts().name(hash).is_some() && sender.scripts().is_loaded(hash))
+    }
+
     /// The client has disconnected.
     pub fn forget(&self, host: &mut impl Host<H>, client: u64) {
         self.nodes.forget(host, client);
-        self.own.forget(client);
-        self.follower.forget(host, client);
+        self.local.forget(client);
+        self.sender().forget(host, client);
     }
 
     /// Only these secrets count from now on. A node that has proven another one cannot be sent back from within `MULTI`,
@@ -108,17 +142,17 @@ impl<H: Handles> Forwarding<H> {
         host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
         name: &[u8],
-        second: impl Fn() -> Option<&'w [u8]>,
+        word: impl Fn(usize) -> Option<&'w [u8]>,
         class: Class,
     ) -> Option<Word> {
         // The reads and writes of a leader's own clients end here.
         let is_unconcerned = matches!(class, Class::Read | Class::Write)
-            && self.follower.clients.borrow().is_empty()
+            && !self.ask_sender(|sender| sender.has_clients())
             && !client().is_some_and(|id| self.nodes.has(id));
         if is_unconcerned {
             return None;
         }
-        self.examine(host, client, name, second, class)
+        self.examine(host, client, name, word, class)
     }
 
     fn examine<'w>(
@@ -126,14 +160,14 @@ impl<H: Handles> Forwarding<H> {
         host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
         name: &[u8],
-        second: impl Fn() -> Option<&'w [u8]>,
+        word: impl Fn(usize) -> Option<&'w [u8]>,
         class: Class,
     ) -> Option<Word> {
-        let is_for_scripts = is_for_scripts(name, &second, class);
-        if let Some(word) = self.nodes.claim(host, &client, name, &second, class) {
+        let is_for_scripts = is_for_scripts(name, || word(1), class);
+        if let Some(word) = self.nodes.claim(host, &client, name, &word, class) {
             return Some(word);
         }
-        if self.follower.claims(host, &client, name, class, is_for_scripts) {
+        if self.ask_sender(|sender| sender.claims(host, &client, name, class, is_for_scripts)) {
             return Some(Word::Raft);
         }
         let is_wanted = match class {
@@ -154,9 +188,9 @@ impl<H: Handles> Forwarding<H> {
 
     /// To be called for a command that arrives during a slow script, if the filter cannot claim it.
     pub fn came_while_busy(&self, host: &mut impl Host<H>, client: u64, name: &[u8], class: Class) {
-        self.own.forget(client);
+        self.local.forget(client);
         self.nodes.came_while_busy(host, client, name, class);
-        self.follower.came_while_busy(host, client);
+        self.sender().came_while_busy(host, client);
     }
 
     /// Decides on a wrapped command. Returns `None` if forwarding has nothing to do with it. `is_read_here`: it is a read,
@@ -167,7 +201,7 @@ impl<H: Handles> Forwarding<H> {
         call: Call,
         is_read_here: impl FnOnce() -> bool,
     ) -> Option<Route> {
-        let Call { client, class, is_fresh, .. } = call;
+        let Call { client, known: &Known { class, .. }, is_fresh, .. } = call;
         let (name, admits) = (call.name(), host.admits());
         match self.nodes.admission(client, class, admits) {
             Admission::Runs => {}
@@ -177,11 +211,11 @@ impl<H: Handles> Forwarding<H> {
             Admission::Redirected => return Some(self.send_back(host, call)),
         }
         let is_for_scripts = is_for_scripts(name, || (call.word)(1), class);
-        if self.follower.claims(host, || Some(client), name, class, is_for_scripts)
+        if self.ask_sender(|sender| sender.claims(host, || Some(client), name, class, is_for_scripts))
             && host.is(Fact::CanWait)
-            && !self.follower.leaves(host, client, class)
+            && !self.sender().leaves(host, client, class)
         {
-            return Some(self.follower.accept(host, call));
+            return Some(self.sender().accept(host, call));
         }
         if admits.is_open() {
             // A script that has waited would run inside the module, and the keys that it reads would not be tracked.
@@ -202,7 +236,7 @@ impl<H: Handles> Forwarding<H> {
             host.carry_out(Effect::LearnSender(client));
         }
         if is_possible(host, client) {
-            return Some(self.follower.accept(host, call));
+            return Some(self.sender().accept(host, call));
         }
         if class == Class::Transaction && host.is(Fact::AwaitsDataset) {
             // The commands after it could be forwarded, and run outside of a transaction.
@@ -218,12 +252,12 @@ impl<H: Handles> Forwarding<H> {
         if self.nodes.has(call.client) {
             return Some(self.send_back(host, call));
         }
-        let is_read = call.class == Class::Read && !host.admits().leads();
-        let goes_on = (is_read || matches!(call.class, Class::Blocking { .. }))
+        let is_read = call.known.class == Class::Read && !host.admits().leads();
+        let goes_on = (is_read || matches!(call.known.class, Class::Blocking { .. }))
             && !host.is(Fact::IsQueuing(call.client))
             && is_on(host)
             && is_possible(host, call.client);
-        goes_on.then(|| self.follower.accept(host, Call { is_fresh: false, ..call }))
+        goes_on.then(|| self.sender().accept(host, Call { is_fresh: false, ..call }))
     }
 
     /// Puts the script that a read names into this server's cache. Returns `false` if only the leader can have it.
@@ -233,11 +267,9 @@ impl<H: Handles> Forwarding<H> {
         }
         let words = call.words();
         let Some(Use::Names([hash])) = Use::of(&words) else { return true };
-        let script = self.follower.library.borrow_mut().name(hash);
-        let Some((script, body)) = script.as_ref().and_then(|script| Some((script, script.body()?))) else {
-            return false;
-        };
-        if !script.is_here.replace(true) {
+        let Some(script) = self.sender().scripts().name(hash) else { return false };
+        let Some(body) = script.body() else { return false };
+        if !self.sender().scripts().note_loaded(&script.hash) {
             host.carry_out(Effect::LoadScript(body));
         }
         true
@@ -246,31 +278,27 @@ impl<H: Handles> Forwarding<H> {
     /// This node's server begins to execute the commands of its clients itself.
     pub fn begin_leading(&self, host: &mut impl Host<H>) {
         self.nodes.begin_leading(host);
-        self.follower.switch.set(Switch::Led);
-        let scripts = self.follower.library.borrow().all();
-        for script in scripts {
-            script.is_here.set(true);
-            host.carry_out(Effect::LoadScript(script.body().expect("the library has it")));
-        }
+        let scripts = self.sender().begin_leading();
+        scripts.iter().for_each(|body| host.carry_out(Effect::LoadScript(body)));
     }
 
-    /// For [`OwnTransactions::note`]: the last committed entry, if this server executes the client's command and this node
+    /// For [`LocalTransactions::note`]: the last committed entry, if this server executes the client's command and this node
     /// may have to forward its transaction later.
-    pub fn own_position(&self, host: &impl Host<H>, client: u64) -> Option<u64> {
+    pub fn local_position(&self, host: &impl Host<H>, client: u64) -> Option<u64> {
         (is_on(host) && host.admits().is_open() && !self.nodes.has(client))
             .then(|| host.receipts().committed())
     }
 
     /// This node's server executes no further commands. The transactions of its clients go on as forwarded ones.
     pub fn adopt_transactions(&self, host: &mut impl Host<H>) {
-        for (client, own) in self.own.take() {
+        for (client, local) in self.local.take() {
             let Some(found) = host.describe(client).filter(|_| is_on(host)) else { continue };
             let is_queuing = found.queued.is_some();
             // The server would run a postponed command outside of the transaction. Nothing would track the keys of queued reads.
             let is_stuck = is_queuing && (host.is(Fact::IsBlocked(client)) || host.is(Fact::Tracks(client)));
             let is_unsound = host.is(Fact::IsSuspected(client)) || host.is(Fact::HasLostTransaction(client));
-            let replay = own.into_replay(found).filter(|_| !is_stuck && !is_unsound);
-            if replay.is_some_and(|replay| self.follower.adopt(host, client, replay)) {
+            let replay = local.into_replay(found).filter(|_| !is_stuck && !is_unsound);
+            if replay.is_some_and(|replay| self.sender().adopt(host, client, replay)) {
                 host.carry_out(Effect::DiscardTransaction(client));
             } else if is_queuing {
                 host.carry_out(Effect::Explain(client, why_transaction_ends(host, client)));
@@ -281,35 +309,6 @@ impl<H: Handles> Forwarding<H> {
     fn send_back(&self, host: &impl Host<H>, call: Call) -> Route {
         Route::Refused(self.nodes.redirect(call.client, &call.words(), host.status().leader_addr.as_deref()))
     }
-}
-
-/// Whether this node forwards data commands while it does not lead.
-fn is_on<H: Handles>(host: &impl Host<H>) -> bool {
-    host.is(Fact::IsMember) && host.is(Fact::Proxies)
-}
-
-/// Why a client is disconnected whose transaction this node's server keeps.
-fn why_transaction_ends<H: Handles>(host: &impl Host<H>, client: u64) -> Disconnect {
-    if host.is(Fact::IsSuspected(client)) {
-        Disconnect::Busy
-    } else {
-        Disconnect::Transaction
-    }
-}
-
-/// Whether the command is about the cache of scripts or a running script, which matter on the node that executes them.
-fn is_for_scripts<'w>(name: &[u8], second: impl Fn() -> Option<&'w [u8]>, class: Class) -> bool {
-    let has = |verbs: &[&[u8]]| {
-        second().is_some_and(|word| verbs.iter().any(|verb| word.eq_ignore_ascii_case(verb)))
-    };
-    class == Class::Local
-        && (name.eq_ignore_ascii_case(b"script") && has(&[b"load", b"exists", b"flush", b"show", b"kill"])
-            || name.eq_ignore_ascii_case(b"function") && has(&[b"kill"]))
-}
-
-/// Whether the command has been through the filter. Redis 7.0 filters a command again after a pause of clients.
-fn is_wrapped(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"raft") || name.eq_ignore_ascii_case(b"raft.denyoom")
 }
 
 /// Whether the calling client can be answered later.

@@ -6,15 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard};
 
 /// The replies to one batch are copied up to this size.
-const MAX_BYTES: usize = 4 << 20;
-
-/// After so many bytes of replies, the next write of a batch is sent back and begins a new batch. So its reply fits.
-pub(super) const LONG_BATCH_BYTES: usize = MAX_BYTES / 2;
-
-/// A forwarding node keeps the logged replies of each batch until that batch is answered. When all batches together have
-/// logged so many bytes, a write is sent back after [`SHORT_BATCH_BYTES`] already.
-pub(super) const ALL_BATCHES_BYTES: usize = 8 << 20;
-pub(super) const SHORT_BATCH_BYTES: usize = 32 << 10;
+pub(super) const MAX_BYTES: usize = 4 << 20;
 
 struct Copy {
     number: u64,
@@ -31,13 +23,13 @@ struct Table {
 }
 
 #[derive(Default)]
-pub struct Copies {
+pub struct OutputCopies {
     /// Spares other writes the lock.
     has_any: AtomicBool,
     table: Mutex<Table>,
 }
 
-impl Copies {
+impl OutputCopies {
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.lock().expect("no holder of this lock can panic")
     }
@@ -60,7 +52,7 @@ impl Copies {
         self.lock().copies.entry(socket).and_modify(|copy| copy.is_diverted = true);
     }
 
-    /// Whether a write must be reported to [`Copies::add`] as complete, without being offered to the gate or the socket.
+    /// Whether a write must be reported to [`OutputCopies::add`] as complete, without being offered to the gate or the socket.
     pub fn is_diverted(&self, socket: Socket) -> bool {
         self.lock().copies.get(&socket).is_some_and(|copy| copy.is_diverted)
     }

@@ -2,23 +2,56 @@
 //!
 //! ```text
 //!   -MOVED <slot> <address> [<id> ..] <nonce>     this command and all later ones are not executed
+//!   -LATER <nonce>                                this command and the rest of its batch are not executed
 //!   -NOTE <word> .. <nonce>                       what the node needs to send this command to another leader; its reply follows
 //! ```
 //!
-//! Both end with the nonce of the connection. Without it the error is a script's own.
+//! Each ends with the nonce of the connection. Without it the error is a script's own.
 
+use super::tag::{hexadecimal, BatchName};
 use bytes::Bytes;
 
 /// The last bytes on the connection whose command has crashed or stalled the leader.
 ///
 /// A signal handler writes them straight to the socket, so they may stand in the middle of a reply, or between the records of
 /// TLS. They begin no reply, and without a line end they complete none. So every release sees a broken connection.
-pub const BLAME: [u8; 16] = *b"?raft-stopped-by";
+const BLAME: [u8; 16] = *b"?raft-stopped-by";
+
+/// The command that a leader blames. Its 16 hexadecimal digits stand before [`BLAME`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Culprit(pub u64);
+
+impl Culprit {
+    /// Any unanswered command of the connection.
+    pub const UNNAMED: Culprit = Culprit(u64::MAX);
+
+    /// The command at `position` of a batch.
+    pub fn new(batch: BatchName, position: usize) -> Culprit {
+        Culprit(batch.count() << 32 | position as u64)
+    }
+
+    /// Returns `None` if the command belongs to another batch.
+    pub fn position_in(self, batch: BatchName) -> Option<usize> {
+        (self.0 >> 32 == batch.count()).then_some(self.0 as u32 as usize)
+    }
+
+    /// Allocates nothing, because a signal handler calls it.
+    pub fn last_bytes(self) -> [u8; 32] {
+        let digit = |at: usize| b"0123456789abcdef"[(self.0 >> (60 - 4 * at)) as usize & 15];
+        std::array::from_fn(|at| if at < 16 { digit(at) } else { BLAME[at - 16] })
+    }
+
+    /// Returns `None` if the connection has ended without [`BLAME`].
+    pub fn of_last_bytes(bytes: &[u8; 32]) -> Option<Culprit> {
+        bytes.strip_suffix(&BLAME).map(|digits| hexadecimal(digits).map_or(Culprit::UNNAMED, Culprit))
+    }
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Aside {
     /// With the ids of an `XREAD`.
     Redirection(Vec<Bytes>),
+    Later,
     Note(Vec<Bytes>),
 }
 
@@ -30,6 +63,7 @@ impl Aside {
         let mut words = text.split(|byte| *byte == b' ').map(Bytes::copy_from_slice);
         match &words.next()?[..] {
             b"MOVED" => Some(Aside::Redirection(words.skip(2).collect())),
+            b"LATER" => Some(Aside::Later),
             b"NOTE" => Some(Aside::Note(words.collect())),
             _ => None,
         }
@@ -37,5 +71,18 @@ impl Aside {
 
     pub fn note(words: &[&[u8]], nonce: &[u8]) -> Vec<u8> {
         [b"-NOTE ", &words.join(&b' ')[..], b" ", nonce, b"\r\n"].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn culprit_is_read_back_and_belongs_to_one_batch() {
+        let [batch, other] = [0xabc, 0xabd].map(|count| BatchName::new(1, count, count, 7));
+        let culprit = Culprit::of_last_bytes(&Culprit::new(batch.on(b"nonce"), 300).last_bytes()).unwrap();
+        assert_eq!((culprit.position_in(batch), culprit.position_in(other)), (Some(300), None));
+        assert_eq!(Culprit::of_last_bytes(&[b'0'; 32]), None);
     }
 }

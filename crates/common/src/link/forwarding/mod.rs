@@ -1,8 +1,9 @@
 //! Commands of clients that another node's server is to execute, on its port for clients.
 //!
-//! The main thread numbers the connections, and lends them to its clients: a *client* is such a number here. A connection is
-//! opened with its first command, proves for whom it speaks (`proof.rs`), and then carries one batch of commands at a time.
-//! The server keeps a queued transaction and watched keys as those of that connection.
+//! The main thread numbers the connections: a *client* is such a number here. A connection is opened with its first batch
+//! of commands, and proves for whom it speaks (`proof.rs`). Shared batches follow each other without waiting for replies;
+//! any other batch is alone on its connection. The server keeps a queued transaction and watched keys as those of that
+//! connection.
 
 mod answers;
 mod former_leaders;
@@ -12,7 +13,7 @@ mod session;
 mod tag;
 mod window;
 
-pub use answers::{Aside, BLAME};
+pub use answers::{Aside, Culprit};
 pub use proof::{challenge, proof, proven_secret, ForwardedSession};
 pub use tag::{hexadecimal, BatchName, Tag};
 pub use window::ReplySize;
@@ -48,7 +49,7 @@ const MAX_BROKEN_HANDSHAKES: usize = MAX_FORWARDS_OPENING;
 /// A server accepts one TLS connection in each turn of its event loop, and a new attempt would go to the end of that queue.
 const MAX_EXTENSIONS: u8 = 3;
 
-/// A batch of commands of one client.
+/// A batch of commands for one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
     pub client: u64,
@@ -66,7 +67,13 @@ pub struct Forward {
     pub tag: Option<Tag>,
 }
 
-/// A report on batch `number` of a client.
+impl Forward {
+    pub fn is_shared(&self) -> bool {
+        self.tag.is_some_and(|tag| tag.is_shared)
+    }
+}
+
+/// A report on batch `number` of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
     pub client: u64,
@@ -74,7 +81,8 @@ pub struct Forwarded {
     pub outcome: BatchOutcome,
 }
 
-/// Every outcome from `Elsewhere` on is about all unanswered commands of the batch, and ends the connection.
+/// Every outcome from `CutShort` on is about all unanswered commands of the batch. Those from `Elsewhere` on end the
+/// connection, and each later batch on it gets such an outcome too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
     /// The server's replies to the next commands, as they came.
@@ -83,12 +91,17 @@ pub enum BatchOutcome {
     Note(Vec<Bytes>),
     /// No more is read until the main thread resumes the connection.
     Paused { size: ReplySize },
-    /// A command of this batch has crashed or stalled the server. The end of the connection is reported next.
-    Blamed,
+    /// The command at this position of the batch, or any without a position, has crashed or stalled the server. The end of
+    /// the connection is reported next.
+    Blamed { position: Option<usize> },
+    /// The replies have become long, so the server has executed none of the commands. They may come again at once.
+    CutShort,
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
     Elsewhere { stream_ids: Vec<Bytes> },
     /// The node's settings or its release do not allow forwarding in this session.
     Declined,
+    /// The batch is shared, and the server's release takes no such batches.
+    CannotShare,
     /// The server has refused the connection with this error.
     Refused(String),
     /// No command was sent to its end, for this reason.
@@ -97,8 +110,6 @@ pub enum BatchOutcome {
     Unknown(String),
     /// The same for a batch that was sent with its tag, so the log will tell. `nonce` is that of the connection.
     InDoubt { nonce: Bytes },
-    /// The log has told that none of the commands has had an effect, or will have one.
-    WithoutEffect,
 }
 
 /// Invariants: `clients` has the token of each connection that has a socket. A connection that has no command under way, or
@@ -202,17 +213,24 @@ impl Forwarder {
         self.names.suggest(address, ip);
     }
 
-    /// Sends a batch. Its client has no other one under way.
+    /// Sends a batch. Unless that is shared, its connection has no other one under way.
     pub fn send(&mut self, request: Forward, reactor: &mut Reactor, now: Instant) {
         let (client, number) = (request.client, request.number);
+        if let Some(busy) = self.connections.get_mut(&client).filter(|found| found.session.request.is_some())
+        {
+            busy.session.append(request);
+            if busy.session.step == Step::Reply {
+                self.advance(client, reactor, |session, identity, reactor| {
+                    session.send_appended(identity, reactor)
+                });
+            }
+            return;
+        }
         let found =
             self.connections.get_mut(&client).filter(|found| found.leads_to(&request.address, self.term));
         let is_usable = found.is_some_and(|found| found.session.is_usable(&request, reactor));
-        let deadline = now + self.connect_timeout;
         if is_usable {
-            let connection = self.connections.get_mut(&client).expect("found above");
-            connection.deadline = deadline;
-            connection.session.request = Some(request);
+            self.connections.get_mut(&client).expect("found above").session.request = Some(request);
             return self
                 .advance(client, reactor, |session, identity, reactor| session.begin(identity, reactor));
         }
@@ -229,7 +247,7 @@ impl Forwarder {
             others: VecDeque::new(),
             question: None,
             session: Session::new(request),
-            deadline,
+            deadline: now + self.connect_timeout,
             extensions: 0,
         };
         self.connections.insert(client, connection);
@@ -450,17 +468,17 @@ impl Forwarder {
         let Some(identity) = &self.identity else {
             return self.give_up(client, Failure::Broken("this node is no member".into()), reactor);
         };
-        let was_waiting = connection.session.step == Step::Reply;
+        let awaited = connection.session.awaited();
         let done = step(&mut connection.session, identity, reactor);
-        match connection.session.step {
-            Step::Reply | Step::Command => {
-                self.opening.remove(&client);
-                self.broken_handshakes = 0;
-            }
-            _ => drop(self.opening.insert(client)),
-        }
         let now = Instant::now();
-        if was_waiting && connection.session.step == Step::Command {
+        if matches!(connection.session.step, Step::Reply | Step::Command) {
+            self.opening.remove(&client);
+            self.broken_handshakes = 0;
+        } else if self.opening.insert(client) {
+            // An open connection proves another session or secret.
+            (connection.deadline, connection.extensions) = (now + self.connect_timeout, 0);
+        }
+        if awaited.is_some() && connection.session.awaited() != awaited {
             self.answered_at = Some(now);
         }
         if let Err(failure) = done {
@@ -500,10 +518,8 @@ impl Forwarder {
     fn give_up(&mut self, client: u64, failure: Failure, reactor: &mut Reactor) {
         let Some(connection) = self.connections.get_mut(&client) else { return };
         // An idle connection ends without an event. A lost transaction is noticed with the next batch.
-        if let Some((number, outcome)) = connection.session.conclude(failure) {
-            if connection.session.is_blamed(reactor) {
-                reactor.events.push(event(client, number, BatchOutcome::Blamed));
-            }
+        let blame = connection.session.read_blame(reactor);
+        for (number, outcome) in blame.into_iter().chain(connection.session.conclude(failure)) {
             reactor.events.push(event(client, number, outcome));
         }
         self.close(client, reactor);

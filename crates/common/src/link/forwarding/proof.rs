@@ -17,7 +17,7 @@ use sha2::Sha256;
 use std::io;
 
 /// The state of a connection with which the leader executes forwarded commands.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ForwardedSession {
     pub user: Vec<u8>,
     pub database: i32,

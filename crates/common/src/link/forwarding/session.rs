@@ -1,7 +1,7 @@
 //! The protocol on one connection to the leader's server.
 //!
 //! ```text
-//!   RAFT.FORWARD RECEIPTS|PIPELINE              -> <nonce>
+//!   RAFT.FORWARD BATCHES|RECEIPTS|PIPELINE      -> <nonce>
 //!   RAFT.FORWARD <user> <database> <proof>      -> +OK          (again when user, database or secret change)
 //!   HELLO <version>                             -> ..           (when the protocol changes)
 //!   CLIENT NO-TOUCH on|off                      -> ..           (when that changes; older servers refuse it)
@@ -9,20 +9,25 @@
 //! ```
 //!
 //! By accepting `PIPELINE` the server promises to execute nothing behind a command that it has redirected. By accepting
-//! `RECEIPTS` it promises that too, and understands tags. A server of an earlier release refuses these words, and is asked for less.
-//! That of the first release is sent one command at a time.
+//! `RECEIPTS` it promises that too, and understands tags. By accepting `BATCHES` it also takes shared batches, several at a
+//! time, may cut a batch short, and names the command that it blames.
+//!
+//! A server of an earlier release refuses these words, and is asked for less. That of the first release is sent one command
+//! at a time.
 
-use super::answers::{Aside, BLAME};
+use super::answers::{Aside, Culprit};
 use super::proof::{proof, ForwardedSession};
 use super::window::Window;
 use super::{event, DECLINED, ONLY_FOR_NODES};
 use crate::limits::Secret;
 use crate::link::reactor::{Reactor, Readiness};
+use crate::link::send_queue::SendQueue;
 use crate::link::socket::{Filled, Socket};
 use crate::link::{BatchOutcome, Forward, PeerIdentity, Tag};
 use crate::resp::{encode_command, parse_reply, write_array_header, write_bulk, Reply, ReplyEnd, RespError};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
+use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
@@ -45,11 +50,16 @@ pub(super) struct Session {
     proven_with: Option<Secret>,
     /// A `MULTI` has been sent and not ended, so the server would queue a proof.
     is_queuing: bool,
-    /// The batch under way.
+    /// The first batch under way.
     pub request: Option<Forward>,
     /// How many commands of the batch were put into the output, and how many are answered.
     sent: usize,
     answered: usize,
+    /// The server has cut the batch short. It answers each remaining command with [`Aside::Later`].
+    is_cut: bool,
+    /// The shared batches behind it, and how many of these were put into the output.
+    appended: VecDeque<Forward>,
+    appended_sent: usize,
     service: Service,
     /// The server was asked for receipts, whatever it has answered.
     has_asked: bool,
@@ -58,11 +68,24 @@ pub(super) struct Session {
 }
 
 /// What the server is asked for, or has promised.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Service {
     Single,
     Pipeline,
     Receipts,
+    Batches,
+}
+
+impl Service {
+    /// What a server is asked for that does not know this service.
+    fn lesser(self) -> Option<Service> {
+        match self {
+            Service::Single => None,
+            Service::Pipeline => Some(Service::Single),
+            Service::Receipts => Some(Service::Pipeline),
+            Service::Batches => Some(Service::Receipts),
+        }
+    }
 }
 
 /// The next thing that a session waits for.
@@ -117,6 +140,9 @@ impl Session {
             request: Some(request),
             sent: 0,
             answered: 0,
+            is_cut: false,
+            appended: VecDeque::new(),
+            appended_sent: 0,
             service: Service::Pipeline,
             has_asked: false,
             reply: ReplyEnd::default(),
@@ -144,20 +170,26 @@ impl Session {
         Some((self.request.as_ref()?.node, socket.token))
     }
 
+    /// The number of the batch whose replies come next.
+    pub fn awaited(&self) -> Option<u64> {
+        self.request.as_ref().filter(|_| self.step == Step::Reply).map(|request| request.number)
+    }
+
     /// Whether commands are under way of which the log will not tell.
     pub fn lacks_receipts(&self) -> bool {
         self.step == Step::Reply && self.tag().is_none()
     }
 
     fn tag(&self) -> Option<Tag> {
-        self.request.as_ref()?.tag.filter(|_| self.service == Service::Receipts)
+        self.request.as_ref()?.tag.filter(|_| self.service >= Service::Receipts)
     }
 
     /// Whether the session is idle and fit for `request`, and the server has not closed the connection meanwhile.
     pub fn is_usable(&mut self, request: &Forward, reactor: &mut Reactor) -> bool {
         // A tag holds until the next one, so the server would take an untagged batch for a part of the last tagged one.
         let is_alike = request.tag.is_some() == self.has_asked;
-        if self.step != Step::Command || !is_alike && !request.continues {
+        let is_served = !request.is_shared() || self.service == Service::Batches;
+        if self.step != Step::Command || !is_served || !is_alike && !request.continues {
             return false;
         }
         let socket = self.socket();
@@ -182,6 +214,32 @@ impl Session {
         Ok(self.socket().flush(reactor)?)
     }
 
+    /// Adds a batch behind those that are under way.
+    pub fn append(&mut self, request: Forward) {
+        assert!(request.is_shared(), "only shared batches follow each other without waiting");
+        self.appended.push_back(request);
+    }
+
+    pub fn send_appended(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
+        self.write_appended(identity);
+        Ok(self.socket().flush(reactor)?)
+    }
+
+    /// A batch that needs a new proof waits for the replies to the earlier ones.
+    fn write_appended(&mut self, identity: &PeerIdentity) {
+        if self.step != Step::Reply || !self.has_proven(identity) {
+            return;
+        }
+        let output = &mut self.socket.as_mut().expect("it is connected").output;
+        for request in self.appended.range(self.appended_sent..) {
+            if Some(&request.forwarded_session) != self.forwarded_session.as_ref() {
+                return;
+            }
+            write_commands(output, request.tag.map(|tag| tag.on(&self.nonce)), &request.commands);
+            self.appended_sent += 1;
+        }
+    }
+
     /// `share`: see `window.rs`.
     pub fn serve(
         &mut self,
@@ -196,9 +254,9 @@ impl Session {
             }
             socket.set_options(SILENCE)?;
             self.has_asked = self.request.as_ref().is_some_and(|request| request.tag.is_some());
-            self.ask_for(if self.has_asked { Service::Receipts } else { Service::Pipeline });
+            self.ask_for(if self.has_asked { Service::Batches } else { Service::Pipeline });
         }
-        let (room, answered) = (self.window.room(share), self.answered);
+        let (room, progress) = (self.window.room(share), (self.awaited(), self.answered));
         let socket = self.socket();
         if room == 0 {
             return Ok(socket.flush(reactor)?);
@@ -212,7 +270,7 @@ impl Session {
         match filled? {
             Filled::Closed => Err(Failure::Broken("closed by the server".into())),
             Filled::Drained | Filled::Budget => {
-                self.move_window(count, self.answered > answered, share, reactor);
+                self.move_window(count, (self.awaited(), self.answered) != progress, share, reactor);
                 Ok(self.socket().flush(reactor)?)
             }
         }
@@ -242,28 +300,41 @@ impl Session {
         }
     }
 
-    /// The outcome of the batch under way, if there is one, when the connection ends.
-    pub fn conclude(&mut self, failure: Failure) -> Option<(u64, BatchOutcome)> {
+    /// The numbers and outcomes of the batches under way when the connection ends.
+    pub fn conclude(&mut self, failure: Failure) -> Vec<(u64, BatchOutcome)> {
         let is_tagged = self.tag().is_some();
-        let request = self.request.take()?;
         // A server does not execute the beginning of a command.
-        let is_sent =
-            self.step == Step::Reply && (self.sent - self.answered > 1 || self.socket().output.is_empty());
-        let outcome = match failure {
-            Failure::Answered(outcome) => outcome,
-            Failure::Broken(reason) if is_sent && is_tagged => {
-                log::debug!("lost the connection of forwarded batch {}: {reason}", request.number);
-                BatchOutcome::InDoubt { nonce: Bytes::copy_from_slice(&self.nonce) }
-            }
-            Failure::Broken(reason) if is_sent => BatchOutcome::Unknown(reason),
-            Failure::Broken(reason) => BatchOutcome::NotSent(reason),
+        let is_first_sent = self.step == Step::Reply
+            && (self.sent - self.answered > 1 || self.appended_sent > 0 || self.socket().output.is_empty());
+        let sent = usize::from(is_first_sent) + self.appended_sent;
+        let requests = self.request.take().into_iter().chain(self.appended.drain(..));
+        let conclude = |(at, request): (usize, Forward)| {
+            let outcome = match &failure {
+                Failure::Answered(outcome) => outcome.clone(),
+                Failure::Broken(reason) if at >= sent => BatchOutcome::NotSent(reason.clone()),
+                Failure::Broken(reason) if is_tagged => {
+                    log::debug!("lost the connection of forwarded batch {}: {reason}", request.number);
+                    BatchOutcome::InDoubt { nonce: Bytes::copy_from_slice(&self.nonce) }
+                }
+                Failure::Broken(reason) => BatchOutcome::Unknown(reason.clone()),
+            };
+            (request.number, outcome)
         };
-        Some((request.number, outcome))
+        requests.enumerate().map(conclude).collect()
     }
 
-    /// Whether the server has ended the connection with [`BLAME`]. The connection is of no use afterwards.
-    pub fn is_blamed(&mut self, reactor: &mut Reactor) -> bool {
-        self.step == Step::Reply && self.socket().read_last_bytes(reactor) == BLAME
+    /// The report on the batch that the server has blamed with its last bytes. The connection is of no use afterwards.
+    pub fn read_blame(&mut self, reactor: &mut Reactor) -> Option<(u64, BatchOutcome)> {
+        let first = self.awaited()?;
+        let culprit = Culprit::of_last_bytes(&self.socket().read_last_bytes(reactor))?;
+        if self.service != Service::Batches || culprit == Culprit::UNNAMED {
+            let is_shared = self.request.as_ref()?.is_shared();
+            return (!is_shared).then_some((first, BatchOutcome::Blamed { position: None }));
+        }
+        self.request.iter().chain(&self.appended).find_map(|request| {
+            let position = Some(culprit.position_in(request.tag?.name)?);
+            Some((request.number, BatchOutcome::Blamed { position }))
+        })
     }
 
     fn socket(&mut self) -> &mut Socket {
@@ -283,6 +354,7 @@ impl Session {
             Service::Single => self.say(&[b"RAFT.FORWARD"], Step::Nonce),
             Service::Pipeline => self.say(&[b"RAFT.FORWARD", b"PIPELINE"], Step::Nonce),
             Service::Receipts => self.say(&[b"RAFT.FORWARD", b"RECEIPTS"], Step::Nonce),
+            Service::Batches => self.say(&[b"RAFT.FORWARD", b"BATCHES"], Step::Nonce),
         }
     }
 
@@ -296,11 +368,11 @@ impl Session {
                 Step::Command => return Err(Failure::Broken("an answer without a question".into())),
                 Step::Reply => {
                     let mut replies = Vec::with_capacity(self.sent - self.answered);
+                    let answered = self.answered;
                     let aside = self.take_replies(&mut replies);
                     let Forward { client, number, .. } =
                         *self.request.as_ref().expect("its replies are awaited");
-                    let has_replies = !replies.is_empty();
-                    if has_replies {
+                    if !replies.is_empty() {
                         reactor.events.push(event(client, number, BatchOutcome::Replies(replies)));
                     }
                     match aside? {
@@ -310,8 +382,8 @@ impl Session {
                         Some(Aside::Note(words)) => {
                             reactor.events.push(event(client, number, BatchOutcome::Note(words)))
                         }
-                        None if has_replies => self.send_commands(),
-                        None => return Ok(()),
+                        _ if self.answered > answered => self.send_next(identity, reactor),
+                        _ => return Ok(()),
                     }
                 }
                 _ => {
@@ -319,9 +391,12 @@ impl Session {
                     input.advance(length);
                     let is_unknown =
                         matches!(&reply, Reply::Error(text) if text.starts_with("ERR wrong number"));
-                    if step == Step::Nonce && is_unknown && self.service != Service::Single {
-                        let has_refused_receipts = self.service == Service::Receipts;
-                        self.ask_for(if has_refused_receipts { Service::Pipeline } else { Service::Single });
+                    if let Some(lesser) = self.service.lesser().filter(|_| step == Step::Nonce && is_unknown)
+                    {
+                        if self.request.as_ref().is_some_and(Forward::is_shared) {
+                            return Err(Failure::Answered(BatchOutcome::CannotShare));
+                        }
+                        self.ask_for(lesser);
                         continue;
                     }
                     // A rotation may have ended while the proof was on its way.
@@ -347,33 +422,48 @@ impl Session {
             self.reply = ReplyEnd::default();
             // The buffer goes with the last reply, so that an idle connection keeps no large one.
             let reply = if length == input.len() { std::mem::take(input) } else { input.split_to(length) };
-            if let Some(aside) = Aside::of(&reply, &self.nonce) {
-                return Ok(Some(aside));
+            match Aside::of(&reply, &self.nonce) {
+                Some(Aside::Later) => self.is_cut = true,
+                Some(aside) => return Ok(Some(aside)),
+                // A slow script has begun, and the server has answered by itself.
+                None if self.is_cut => {
+                    return Err(Failure::Broken("a reply behind the end of a batch".into()))
+                }
+                None => replies.push(reply.freeze()),
             }
             self.answered += 1;
-            replies.push(reply.freeze());
         }
         Ok(None)
     }
 
-    /// Sends as many commands as the server takes at a time, or ends the batch if all are answered.
-    fn send_commands(&mut self) {
-        let commands = &self.request.as_ref().expect("there is a batch").commands;
-        if self.answered == commands.len() {
-            (self.request, self.step, self.sent, self.answered) = (None, Step::Command, 0, 0);
-            return;
+    /// Goes on after replies: with the same batch, or with the next one if all commands are answered.
+    fn send_next(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) {
+        let Some(done) = self.request.take_if(|request| self.answered == request.commands.len()) else {
+            return self.send_commands(identity);
+        };
+        if std::mem::take(&mut self.is_cut) {
+            reactor.events.push(event(done.client, done.number, BatchOutcome::CutShort));
         }
-        let end = if self.service == Service::Single { self.answered + 1 } else { commands.len() };
-        let mut tag = self.tag().filter(|_| self.sent == 0).map(|tag| tag.on(&self.nonce).encode());
-        let output = &mut self.socket.as_mut().expect("it is connected").output;
-        for command in &commands[self.sent..end] {
-            self.is_queuing = is_queuing_after(command).unwrap_or(self.is_queuing);
-            match tag.take() {
-                Some(tag) => tagged(&tag, command).into_iter().for_each(|piece| output.push(piece)),
-                None => output.push(command.clone()),
+        (self.request, self.sent, self.answered) = (self.appended.pop_front(), 0, 0);
+        match &self.request {
+            None => self.step = Step::Command,
+            Some(next) if self.appended_sent > 0 => {
+                (self.sent, self.appended_sent) = (next.commands.len(), self.appended_sent - 1)
             }
+            Some(_) => self.go_on(identity),
         }
+    }
+
+    /// Sends as many commands as the server takes at a time.
+    fn send_commands(&mut self, identity: &PeerIdentity) {
+        let commands = &self.request.as_ref().expect("there is a batch").commands;
+        let end = if self.service == Service::Single { self.answered + 1 } else { commands.len() };
+        let (tag, next) = (self.tag().filter(|_| self.sent == 0), &commands[self.sent..end]);
+        self.is_queuing = next.iter().rev().find_map(|it| is_queuing_after(it)).unwrap_or(self.is_queuing);
+        let output = &mut self.socket.as_mut().expect("it is connected").output;
+        write_commands(output, tag.map(|tag| tag.on(&self.nonce)), next);
         (self.step, self.sent) = (Step::Reply, end);
+        self.write_appended(identity);
     }
 
     fn greeted(&mut self, reply: Reply) -> Result<(), Failure> {
@@ -418,7 +508,7 @@ impl Session {
         match &self.forwarded_session {
             Some(forwarded_session) if *forwarded_session == wanted => {
                 match self.has_proven(identity) || self.is_queuing {
-                    true => self.send_commands(),
+                    true => self.send_commands(identity),
                     false => self.prove(identity),
                 }
             }
@@ -462,6 +552,15 @@ fn is_queuing_after(command: &[u8]) -> Option<bool> {
         Some(false)
     } else {
         None
+    }
+}
+
+fn write_commands(output: &mut SendQueue, mut tag: Option<Tag>, commands: &[Bytes]) {
+    for command in commands {
+        match tag.take() {
+            Some(tag) => tagged(&tag.encode(), command).into_iter().for_each(|piece| output.push(piece)),
+            None => output.push(command.clone()),
+        }
     }
 }
 

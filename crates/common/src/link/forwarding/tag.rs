@@ -14,6 +14,7 @@ use std::io::Write;
 pub struct BatchName {
     /// A random number of the forwarding process.
     pub origin: u64,
+    /// The key by which that process finds the batch. Release 0.4 puts the id of its client here.
     pub client: u64,
     /// The upper half counts the batches of the process. The lower half tells clones apart.
     pub number: u64,
@@ -37,9 +38,13 @@ impl BatchName {
         BatchName { number: self.number ^ u64::from(crc32fast::hash(nonce)), ..self }
     }
 
+    pub(super) fn count(self) -> u64 {
+        self.number >> 32
+    }
+
     /// Whether [`BatchName::on`] gives `number` for some nonce.
     pub fn may_become(self, number: u64) -> bool {
-        self.number >> 32 == number >> 32
+        self.count() == number >> 32
     }
 
     pub fn parse(word: &[u8]) -> Option<BatchName> {
@@ -67,10 +72,13 @@ pub struct Tag {
     pub term: Term,
     /// The number of commands up to the last one that may write.
     pub writes: usize,
+    /// The batch may have commands of several clients, and further batches may follow before its replies.
+    pub is_shared: bool,
 }
 
 impl Tag {
     pub const PREFIX: &'static str = "raft:";
+    const SHARED: &'static [u8] = b"+";
 
     /// The tag that is sent on the connection with this nonce.
     #[must_use]
@@ -81,11 +89,15 @@ impl Tag {
     pub fn encode(&self) -> Bytes {
         let mut word = Vec::with_capacity(64);
         write!(word, "{}{}.{:x}.{:x}", Tag::PREFIX, self.name, self.term, self.writes).expect("to memory");
+        word.extend_from_slice(if self.is_shared { Tag::SHARED } else { b"" });
         word.into()
     }
 
     pub fn parse(word: &[u8]) -> Option<Tag> {
-        let [origin, client, number, term, writes] = numbers(word.strip_prefix(Tag::PREFIX.as_bytes())?)?;
-        Some(Tag { name: BatchName { origin, client, number }, term, writes: writes.try_into().ok()? })
+        let word = word.strip_prefix(Tag::PREFIX.as_bytes())?;
+        let (word, is_shared) = word.strip_suffix(Tag::SHARED).map_or((word, false), |rest| (rest, true));
+        let [origin, client, number, term, writes] = numbers(word)?;
+        let name = BatchName { origin, client, number };
+        Some(Tag { name, term, writes: writes.try_into().ok()?, is_shared })
     }
 }

@@ -1,33 +1,57 @@
 //! The node that executes: the connections on which other nodes forward commands to this server.
+//!
+//! The leader *cuts* a batch where its replies become long: it executes none of the remaining commands, and the sender puts
+//! them into a new batch. That keeps long replies out of the log, and gives back-pressure.
 
-pub(super) mod receipts;
+mod receipts;
 
+use super::command::{is_for_scripts, is_wrapped, may_write, stream_ids, Word};
+use super::host::{Effect, Fact, Handles, Host};
 use crate::limits::Secret;
-use crate::link::Aside;
+use crate::link::{Aside, Culprit};
 use crate::model::receipts::{BatchName, Tag, Writer};
 use crate::server::commands::Class;
 use crate::server::dispatch::Admits;
-use crate::server::forwarding::host::{Effect, Fact, Handles, Host};
-use crate::server::forwarding::output_copies::{ALL_BATCHES_BYTES, LONG_BATCH_BYTES, SHORT_BATCH_BYTES};
-use crate::server::forwarding::sender::transaction::may_write;
-use crate::server::forwarding::{is_for_scripts, is_wrapped, stream_ids, Word};
 use crate::server::gate::Client;
 use receipts::Issuer;
+pub(super) use receipts::LONG_BATCH_BYTES;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
+
+/// A write is cut off behind so many bytes of replies to the reads just before it. Logging these would cost more than
+/// another round trip.
+pub(super) const LONG_READ_BYTES: usize = 32 << 10;
+/// A sender keeps the logged replies of each batch until that batch is answered. When all batches together have logged so
+/// many bytes, a write is cut off behind [`LONG_READ_BYTES`] of any replies.
+const ALL_BATCHES_BYTES: usize = 8 << 20;
+/// The reads of shared batches are cut off while their connection has so many bytes of unwritten replies.
+pub(super) const SHARED_BACKLOG_BYTES: usize = 4 << 20;
 
 const HANDSHAKE: [&[u8]; 2] = [b"raft.forward", b"hello"];
 /// The local commands that are forwarded, beside those about scripts.
 const LOCAL: [&[u8]; 6] = [b"exec", b"discard", b"unwatch", b"ping", b"echo", b"time"];
 
+/// What a forwarding node has asked for in its handshake: see `link/forwarding/session.rs`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Service {
+    /// The node waits for each reply.
+    #[default]
+    Single,
+    /// The node sends commands without waiting for replies, and closes the connection at the first redirection.
+    Pipeline,
+    /// The node also keeps the connection when a batch is cut.
+    Batches,
+}
+
 #[derive(Default)]
 struct Connection {
     nonce: String,
-    /// The other node sends commands without waiting for replies, and closes the connection at the first redirection.
-    is_pipelined: bool,
+    service: Service,
     /// A pipelined command was redirected. No later one may be executed, even if this node leads again: it would
     /// overtake that one, and be sent again (P1, P2).
     is_fenced: bool,
+    /// The same until the next tag.
+    is_cut: bool,
     /// The secret that the other node has proven.
     secret: Option<Secret>,
     /// That secret counts no longer. Commands are sent back until the node proves another one.
@@ -41,17 +65,35 @@ struct Connection {
     is_listed: bool,
 }
 
+impl Connection {
+    fn is_pipelined(&self) -> bool {
+        self.service != Service::Single
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_fenced || self.is_cut
+    }
+
+    /// Executes no further command of the present batch.
+    fn cut(&mut self) {
+        match self.service {
+            Service::Batches => self.is_cut = true,
+            _ => self.is_fenced = true,
+        }
+    }
+}
+
 /// What the receipts of this turn are about.
 #[derive(Default)]
 struct Due {
     active: Vec<u64>,
-    /// The batches of connections that are gone.
+    /// The batches whose connections are gone, or have begun another batch.
     ended: Vec<Issuer>,
     closed: Vec<BatchName>,
 }
 
 /// What becomes of a wrapped command of another node.
-pub(crate) enum Admission {
+pub(super) enum Admission {
     Runs,
     OnlyPublishes,
     Redirected,
@@ -73,10 +115,19 @@ impl Nodes {
     }
 
     /// The client has said that it is a node, and is challenged with `nonce`.
-    pub fn greet(&self, client: u64, nonce: &str, is_pipelined: bool) {
+    pub fn greet(&self, client: u64, nonce: &str, service: Service) {
         let mut connections = self.connections.borrow_mut();
         let connection = connections.entry(client).or_default();
-        (connection.nonce, connection.is_pipelined) = (nonce.into(), is_pipelined);
+        (connection.nonce, connection.service) = (nonce.into(), service);
+    }
+
+    /// Names the command that the filter has just seen, if the client is a forwarding node.
+    #[inline]
+    pub fn culprit(&self, client: u64) -> Option<Culprit> {
+        let connections = self.connections.borrow();
+        let connection = connections.get(&client)?;
+        let issuer = connection.issuer.as_ref().filter(|_| !connection.is_stopped());
+        Some(issuer.map_or(Culprit::UNNAMED, Issuer::culprit))
     }
 
     pub fn nonce(&self, client: u64) -> Option<String> {
@@ -91,7 +142,7 @@ impl Nodes {
     }
 
     /// Only these secrets count from now on. Returns the clients that have proven another one.
-    pub(crate) fn outdate(&self, secrets: &[Secret]) -> Vec<u64> {
+    pub(super) fn outdate(&self, secrets: &[Secret]) -> Vec<u64> {
         let mut outdated = Vec::new();
         for (client, connection) in self.connections.borrow_mut().iter_mut() {
             if connection.secret.is_some_and(|secret| !secrets.contains(&secret)) {
@@ -109,7 +160,7 @@ impl Nodes {
             .is_some_and(|found| found.secret.is_some() && !found.is_outdated)
     }
 
-    pub(crate) fn forget<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
+    pub(super) fn forget<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
         let Some(mut connection) = self.connections.borrow_mut().remove(&client) else { return };
         self.set_logged_bytes(&mut connection, 0);
         let Connection { issuer: Some(mut issuer), nonce, .. } = connection else { return };
@@ -118,7 +169,7 @@ impl Nodes {
     }
 
     /// The next command of the client came behind `word`. Returns whether that is a tag, which the filter must take off.
-    pub fn take_tag<H: Handles>(&self, host: &impl Host<H>, client: Client, word: &[u8]) -> bool {
+    pub fn take_tag<H: Handles>(&self, host: &mut impl Host<H>, client: Client, word: &[u8]) -> bool {
         let mut connections = self.connections.borrow_mut();
         let Some((connection, tag)) = connections.get_mut(&client.id).zip(Tag::parse(word)) else {
             return false;
@@ -126,8 +177,23 @@ impl Nodes {
         self.set_logged_bytes(connection, 0);
         // P10. Without a proof the connection executes nothing either.
         connection.is_fenced |= tag.term != host.receipts().term() || connection.secret.is_none();
-        connection.issuer.iter_mut().for_each(|issuer| issuer.end_copy(host.copies()));
-        connection.issuer = (!connection.is_fenced).then(|| Issuer::new(tag, client, host.copies()));
+        connection.is_cut = false;
+        // A shared batch may follow another one within a turn. The receipt of that one is due at the end of the turn.
+        if let Some(mut earlier) = connection.issuer.take() {
+            earlier.finish(host, connection.nonce.as_bytes());
+            self.due.borrow_mut().ended.extend(Some(earlier).filter(Issuer::is_active));
+        }
+        if tag.is_shared && host.is(Fact::IsQueuing(client.id)) {
+            // P7. The server would queue these commands, and even their redirections, in another client's transaction.
+            connection.is_fenced = true;
+            host.carry_out(Effect::CutOff(client.id));
+        }
+        if tag.is_shared && tag.writes > 0 && !connection.is_fenced && host.is(Fact::HasReplies(client.id)) {
+            // P19. The receipt is made of what the server writes from now on.
+            host.carry_out(Effect::Flush(client.id));
+            connection.is_cut = host.is(Fact::HasReplies(client.id));
+        }
+        connection.issuer = (!connection.is_stopped()).then(|| Issuer::new(tag, client, host.copies()));
         true
     }
 
@@ -138,9 +204,14 @@ impl Nodes {
 
     /// A write logs the earlier replies of its batch. Returns whether the receipts have room for them.
     fn reserve_receipt<H: Handles>(&self, host: &mut impl Host<H>, connection: &mut Connection) -> bool {
-        let bytes = connection.issuer.as_ref().map_or(0, |issuer| issuer.replied_bytes(host));
+        let Some(issuer) = &connection.issuer else { return true };
+        let bytes = issuer.replied_bytes(host);
         let free = ALL_BATCHES_BYTES.saturating_sub(self.logged_bytes.get() - connection.logged_bytes);
-        let has_room = bytes < free.clamp(SHORT_BATCH_BYTES, LONG_BATCH_BYTES);
+        // A sender of release 0.4 pays for each cut with a new connection and a pause.
+        let follows_long_reads = connection.service == Service::Batches
+            && issuer.follows_read()
+            && bytes >= connection.logged_bytes + LONG_READ_BYTES;
+        let has_room = bytes < free.clamp(LONG_READ_BYTES, LONG_BATCH_BYTES) && !follows_long_reads;
         if has_room {
             self.set_logged_bytes(connection, bytes);
         }
@@ -148,7 +219,7 @@ impl Nodes {
     }
 
     /// No batch that was begun in an earlier leadership goes on (P10).
-    pub(crate) fn begin_leading<H: Handles>(&self, host: &impl Host<H>) {
+    pub(super) fn begin_leading<H: Handles>(&self, host: &impl Host<H>) {
         for connection in self.connections.borrow_mut().values_mut() {
             connection.is_listed = false;
             if let Some(mut issuer) = connection.issuer.take() {
@@ -167,20 +238,18 @@ impl Nodes {
     }
 
     /// Counts a command that the server may execute. Redis 7.0 filters a wrapped one twice.
-    fn count<H: Handles>(
+    fn count<'w, H: Handles>(
         &self,
         host: &mut impl Host<H>,
         client: u64,
         connection: &mut Connection,
-        name: &[u8],
+        (name, word): (&[u8], impl Fn(usize) -> Option<&'w [u8]>),
         class: Class,
     ) {
-        let Some(issuer) = connection.issuer.as_mut().filter(|_| !connection.is_fenced && !is_wrapped(name))
-        else {
-            return;
-        };
+        let is_counted = !connection.is_stopped() && !is_wrapped(name);
+        let Some(issuer) = connection.issuer.as_mut().filter(|_| is_counted) else { return };
         let may_write = may_write(name, class);
-        issuer.count(name, may_write.then(|| host.stream_offset()));
+        issuer.count((name, word), may_write.then(|| host.stream_offset()));
         if may_write {
             host.receipts().begin_giving();
             self.list(client, connection);
@@ -193,7 +262,7 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn came_while_busy<H: Handles>(
+    pub(super) fn came_while_busy<H: Handles>(
         &self,
         host: &mut impl Host<H>,
         client: u64,
@@ -201,7 +270,9 @@ impl Nodes {
         class: Class,
     ) {
         if let Some(connection) = self.connections.borrow_mut().get_mut(&client) {
-            self.count(host, client, connection, name, class);
+            // A busy server would execute the `MULTI` of a batch that is cut, and keep it for the next batch.
+            connection.is_fenced |= connection.is_cut;
+            self.count(host, client, connection, (name, |_| None), class);
         }
     }
 
@@ -225,9 +296,9 @@ impl Nodes {
         }
     }
 
-    /// Whether no further command of this client may be executed.
+    /// Whether the client's present command must not be executed, nor any other of its batch.
     pub fn is_fenced(&self, client: u64) -> bool {
-        self.connections.borrow().get(&client).is_some_and(|connection| connection.is_fenced)
+        self.connections.borrow().get(&client).is_some_and(Connection::is_stopped)
     }
 
     /// `RAFT.FORWARD CLOSE`: a node has lost the connection with this nonce, which carried `batch`. The gate must be open.
@@ -240,7 +311,8 @@ impl Nodes {
             // The server frees the client later, and its last receipt must come before the closing.
             self.forget(host, client);
             host.carry_out(Effect::CutOff(client));
-            let connection = Connection { is_pipelined: true, is_fenced: true, ..Connection::default() };
+            let connection =
+                Connection { service: Service::Pipeline, is_fenced: true, ..Connection::default() };
             self.connections.borrow_mut().insert(client, connection);
         }
         host.receipts().begin_giving();
@@ -250,7 +322,8 @@ impl Nodes {
     /// `RAFT.FORWARD RECALL`, for a client that waits for a key. Returns whether its wait must end, with a redirection.
     pub fn recall(&self, client: u64) -> bool {
         let mut connections = self.connections.borrow_mut();
-        let found = connections.get_mut(&client).filter(|found| found.is_pipelined && found.issuer.is_none());
+        let found =
+            connections.get_mut(&client).filter(|found| found.is_pipelined() && found.issuer.is_none());
         found.map(|connection| connection.is_fenced = true).is_some()
     }
 
@@ -279,14 +352,15 @@ impl Nodes {
     }
 
     /// The cluster's secret gives no right to administer a server.
-    pub(crate) fn claim<'w, H: Handles>(
+    pub(super) fn claim<'w, H: Handles>(
         &self,
         host: &mut impl Host<H>,
         client: impl Fn() -> Option<u64>,
         name: &[u8],
-        second: impl Fn() -> Option<&'w [u8]>,
+        word: impl Fn(usize) -> Option<&'w [u8]>,
         class: Class,
     ) -> Option<Word> {
+        let second = || word(1);
         let mut connections = self.connections.borrow_mut();
         if connections.is_empty() {
             return None;
@@ -298,19 +372,20 @@ impl Nodes {
         if is_among(&[b"raft.denied"]) && second().is_some_and(|word| word.eq_ignore_ascii_case(b"exec")) {
             return None;
         }
-        // Within `MULTI` the server would queue the redirection, so a transaction is sent back at its start.
-        let begins_write = class.writes() || matches!(class, Class::Publish | Class::Transaction);
-        if begins_write
-            && !connection.is_fenced
-            && !host.is(Fact::IsBusy)
-            && !host.is(Fact::IsQueuing(client))
-        {
-            connection.is_fenced = !self.reserve_receipt(host, connection);
+        // Within `MULTI` the server would queue the redirection, so a transaction is cut off at its start.
+        let may_cut = !connection.is_stopped() && !host.is(Fact::IsBusy) && !host.is(Fact::IsQueuing(client));
+        let is_shared = connection.issuer.as_ref().is_some_and(|issuer| issuer.tag.is_shared);
+        let is_cut = match class.writes() || matches!(class, Class::Publish | Class::Transaction) {
+            true => may_cut && !self.reserve_receipt(host, connection),
+            false => may_cut && is_shared && host.backlog(client) >= SHARED_BACKLOG_BYTES,
+        };
+        if is_cut {
+            connection.cut();
         }
-        self.count(host, client, connection, name, class);
+        self.count(host, client, connection, (name, &word), class);
         if !class.is_data()
             && class != Class::Unknown
-            && !is_for_scripts(name, &second, class)
+            && !is_for_scripts(name, second, class)
             && !is_among(&LOCAL)
         {
             let is_no_touch =
@@ -318,25 +393,30 @@ impl Nodes {
             return (!is_among(&HANDSHAKE) && !is_no_touch && !is_wrapped(name)).then_some(Word::Denied);
         }
         let leads = host.admits().leads() && !connection.is_outdated;
-        connection.is_fenced |= connection.is_pipelined && !leads;
+        connection.is_fenced |= connection.is_pipelined() && !leads;
         let exceeds = connection.is_publisher && class != Class::Publish;
-        (connection.is_fenced || !leads || exceeds).then_some(Word::Raft)
+        (connection.is_stopped() || !leads || exceeds).then_some(Word::Raft)
     }
 
     /// A forwarded command is never forwarded again.
-    pub(crate) fn admission(&self, client: u64, class: Class, admits: Admits) -> Admission {
+    pub(super) fn admission(&self, client: u64, class: Class, admits: Admits) -> Admission {
         match self.connections.borrow().get(&client) {
             Some(found) if found.is_publisher && class != Class::Publish => Admission::OnlyPublishes,
-            Some(found) if found.is_fenced || found.is_outdated || !admits.is_open() => Admission::Redirected,
+            Some(found) if found.is_stopped() || found.is_outdated || !admits.is_open() => {
+                Admission::Redirected
+            }
             _ => Admission::Runs,
         }
     }
 
-    /// The error `MOVED 0 <address> [<id of XREAD> ..] <nonce>` for a forwarding node. A script cannot know the nonce.
+    /// The error that tells a forwarding node that its command is not executed: see `link/forwarding/answers.rs`.
     pub fn redirect(&self, client: u64, words: &[&[u8]], leader: Option<&str>) -> String {
         let mut connections = self.connections.borrow_mut();
         let connection = connections.get_mut(&client).expect("the client is a node");
-        connection.is_fenced = connection.is_pipelined;
+        if connection.is_cut && !connection.is_fenced {
+            return format!("LATER {}", connection.nonce);
+        }
+        connection.is_fenced = connection.is_pipelined();
         let mut error = format!("MOVED 0 {} ", leader.unwrap_or("?"));
         for id in stream_ids(words) {
             error += &String::from_utf8_lossy(id);

@@ -2,20 +2,29 @@
 //!
 //! * P9: In the turn in which a command has an effect, a receipt counts it as begun. Its reply is logged in that turn if the
 //!   server has it by then, with all earlier replies to the batch.
+//! * P19: A receipt holds no reply to another batch, although several batches may be under way on one connection.
 //!
 //! The count comes from the filter, and the replies from the socket. A command that has the one without the other is of
 //! unknown outcome, whatever the reason is.
 
-use crate::link::Aside;
+use crate::link::{Aside, Culprit};
 use crate::model::receipts::{Tag, Writer};
 use crate::resp::ReplyEnd;
 use crate::server::forwarding::host::{Effect, Fact, Handles, Host};
-use crate::server::forwarding::output_copies::{Copies, LONG_BATCH_BYTES};
+use crate::server::forwarding::output_copies::{self, OutputCopies};
 use crate::server::gate::{Client, Socket};
 
-const WRITES_THAT_READ: [&[u8]; 4] = [b"getex", b"getdel", b"getset", b"exec"];
+/// A write is cut off behind so many bytes of replies in its batch, so that its own reply fits into the receipt.
+pub const LONG_BATCH_BYTES: usize = output_copies::MAX_BYTES / 2;
 
-pub(crate) struct Issuer {
+/// Whether the reply to this write may be a stored string.
+fn returns_string<'w>(name: &[u8], word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
+    let is = |word: &[u8], wanted: &[u8]| word.eq_ignore_ascii_case(wanted);
+    [&b"getex"[..], b"getdel", b"getset", b"exec"].iter().any(|write| is(name, write))
+        || is(name, b"set") && (3..).map_while(word).any(|option| is(option, b"get"))
+}
+
+pub struct Issuer {
     pub tag: Tag,
     client: u64,
     /// Present while the server's output is copied.
@@ -39,7 +48,7 @@ pub(crate) struct Issuer {
 }
 
 impl Issuer {
-    pub fn new(tag: Tag, client: Client, copies: &Copies) -> Issuer {
+    pub fn new(tag: Tag, client: Client, copies: &OutputCopies) -> Issuer {
         let socket = (tag.writes > 0).then_some(client.socket);
         socket.into_iter().for_each(|socket| copies.begin(socket));
         Issuer {
@@ -64,14 +73,27 @@ impl Issuer {
     }
 
     /// A command is about to run. `offset` is the end of the stream if it may write.
-    pub fn count(&mut self, name: &[u8], offset: Option<u64>) {
-        self.may_have_returned_string =
-            offset.is_none() || WRITES_THAT_READ.iter().any(|write| name.eq_ignore_ascii_case(write));
+    pub fn count<'w>(
+        &mut self,
+        (name, word): (&[u8], impl Fn(usize) -> Option<&'w [u8]>),
+        offset: Option<u64>,
+    ) {
+        self.may_have_returned_string = offset.is_none() || returns_string(name, word);
         (self.seen, self.is_parked) = (self.seen + 1, false);
         if let Some(offset) = offset {
             self.begun = self.seen;
             self.active_since.get_or_insert(offset);
         }
+    }
+
+    /// Names the last command that has come.
+    pub fn culprit(&self) -> Culprit {
+        Culprit::new(self.tag.name, self.seen.saturating_sub(1))
+    }
+
+    /// Whether the last command cannot have written.
+    pub fn follows_read(&self) -> bool {
+        self.begun < self.seen
     }
 
     /// The bytes of the replies so far, which another write would bring into the log. Inexact above `LONG_BATCH_BYTES`.
@@ -132,7 +154,7 @@ impl Issuer {
     }
 
     /// Adds a receipt if the batch may have had effects, now that the stream ends at `offset`.
-    pub fn issue(&mut self, offset: u64, writer: &mut Writer, copies: &Copies) {
+    pub fn issue(&mut self, offset: u64, writer: &mut Writer, copies: &OutputCopies) {
         let Some(since) = self.active_since else { return };
         let begun = self.begun();
         if offset > since && (begun != self.logged.0 || self.whole > 0) {
@@ -149,6 +171,14 @@ impl Issuer {
         }
     }
 
+    /// The next batch begins on this connection.
+    pub fn finish<H: Handles>(&mut self, host: &mut impl Host<H>, nonce: &[u8]) {
+        if self.is_active() {
+            self.collect(host, nonce);
+        }
+        self.end_copy(host.copies());
+    }
+
     /// The connection has ended, and the server is about to drop the replies that it could not write. They go into the last
     /// receipt. A command without a reply may yet write, as that of a module's thread does.
     pub fn end<H: Handles>(&mut self, host: &mut impl Host<H>, nonce: &[u8]) {
@@ -162,7 +192,7 @@ impl Issuer {
         }
     }
 
-    pub fn end_copy(&mut self, copies: &Copies) {
+    pub fn end_copy(&mut self, copies: &OutputCopies) {
         self.socket.take().into_iter().for_each(|socket| copies.end(socket));
     }
 }

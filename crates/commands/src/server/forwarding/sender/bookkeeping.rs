@@ -1,14 +1,12 @@
 //! What this node must do before it sends a forwarded command and with its reply, beside passing both on.
 
-use super::script_cache::{hash_of, Library, Script, Use};
+use super::script_cache::{hash_of, Hash, Script, ScriptCache, Use};
 use super::subscribers;
 use super::suspicion::Suspicion;
 use crate::server::commands::Class;
 use crate::server::forwarding::host::{Effect, Fact, Handles, Host};
 use crate::server::tracking::reads_keys;
 use std::borrow::Cow;
-use std::cell::RefCell;
-use std::rc::Rc;
 
 struct Message {
     /// The position of the command in its transaction.
@@ -21,7 +19,7 @@ struct Message {
 
 /// What concerns the result of a queued command goes to its `EXEC`.
 #[derive(Default)]
-pub struct Notes {
+pub struct Bookkeeping {
     pub writes: bool,
     pub publishes: bool,
     /// The reply has no place in the output yet, so an invalidation may come before it.
@@ -36,29 +34,32 @@ struct Details {
     tracked: Vec<Vec<u8>>,
     messages: Vec<Message>,
     /// The scripts that the command names by their hashes.
-    named: Vec<Rc<Script>>,
-    brought: Option<Rc<Script>>,
+    named: Vec<Script>,
+    brought: Option<Hash>,
     suspicion: Suspicion,
 }
 
-impl Notes {
-    /// The notes on a command of the calling client, which has the right to it.
+impl Bookkeeping {
+    /// The bookkeeping for a command of the calling client, which has the right to it.
     pub fn of<H: Handles>(
         host: &mut impl Host<H>,
-        library: &RefCell<Library>,
+        scripts: &mut ScriptCache,
         client: u64,
         class: Class,
         words: &[&[u8]],
-    ) -> Notes {
-        let mut notes =
-            Notes { writes: class.writes(), publishes: class == Class::Publish, ..Notes::default() };
+    ) -> Bookkeeping {
+        let mut bookkeeping = Bookkeeping {
+            writes: class.writes(),
+            publishes: class == Class::Publish,
+            ..Bookkeeping::default()
+        };
         if reads_keys(words[0], class) && host.is(Fact::Caches(client)) {
-            notes.details().tracked = host.keys(words);
+            bookkeeping.details().tracked = host.keys(words);
         }
         if class == Class::Publish && host.is(Fact::Proxies) {
             let is_sharded = words[0].eq_ignore_ascii_case(b"spublish");
             let subscribers = host.subscribers(words[1], is_sharded);
-            notes.details().messages.push(Message {
+            bookkeeping.details().messages.push(Message {
                 position: None,
                 channel: words[1].to_vec(),
                 is_sharded,
@@ -66,37 +67,37 @@ impl Notes {
             });
         }
         match Use::of(words) {
-            Some(Use::Brings { body, is_loaded }) => {
-                notes.details().brought = Some(library.borrow_mut().learn(hash_of(body), body, is_loaded))
+            Some(Use::Brings { body, is_kept }) => {
+                scripts.learn(*bookkeeping.details().brought.insert(hash_of(body)), body, is_kept)
             }
-            Some(Use::Names(hashes)) => notes.name(library, hashes),
+            Some(Use::Names(hashes)) => bookkeeping.name(scripts, hashes),
             Some(Use::Flushes) => {
-                library.take();
+                *scripts = ScriptCache::default();
                 if !host.admits().leads() {
                     host.carry_out(Effect::FlushScripts);
                 }
             }
             None => {}
         }
-        notes
+        bookkeeping
     }
 
-    /// The notes on a command of a burst, whose words are not looked at.
-    pub fn of_plain(writes: bool) -> Notes {
-        Notes { writes, ..Notes::default() }
+    /// The bookkeeping for a command of a burst, whose words are not looked at.
+    pub fn of_plain(writes: bool) -> Bookkeeping {
+        Bookkeeping { writes, ..Bookkeeping::default() }
     }
 
-    /// The notes on a command that is queued a second time.
-    pub fn of_replayed(library: &RefCell<Library>, words: &[&[u8]]) -> Notes {
-        let mut notes = Notes::default();
+    /// The bookkeeping for a command that is queued a second time.
+    pub fn of_replayed(scripts: &mut ScriptCache, words: &[&[u8]]) -> Bookkeeping {
+        let mut bookkeeping = Bookkeeping::default();
         if let Some(Use::Names(hashes)) = Use::of(words) {
-            notes.name(library, hashes);
+            bookkeeping.name(scripts, hashes);
         }
-        notes
+        bookkeeping
     }
 
-    fn name(&mut self, library: &RefCell<Library>, hashes: &[&[u8]]) {
-        self.details().named = hashes.iter().filter_map(|hash| library.borrow_mut().name(hash)).collect();
+    fn name(&mut self, scripts: &mut ScriptCache, hashes: &[&[u8]]) {
+        self.details().named = hashes.iter().filter_map(|hash| scripts.name(hash)).collect();
     }
 
     fn details(&mut self) -> &mut Details {
@@ -104,7 +105,7 @@ impl Notes {
     }
 
     /// Takes over what concerns the result of the command at this position of the transaction.
-    pub fn queue(&mut self, queued: &mut Notes, position: usize) {
+    pub fn queue(&mut self, queued: &mut Bookkeeping, position: usize) {
         self.writes |= std::mem::take(&mut queued.writes);
         self.publishes |= std::mem::take(&mut queued.publishes);
         let Some(queued) = &mut queued.details else { return };
@@ -119,11 +120,9 @@ impl Notes {
 
     /// The leader has blamed the command's connection. A script may stop a server already when it is compiled, so this node
     /// must not load a script that has never run into its own server.
-    pub fn blame(&mut self, library: &RefCell<Library>) {
+    pub fn blame(&mut self, scripts: &mut ScriptCache) {
         self.suspicion().blame();
-        if let Some(script) = self.details().brought.take().filter(|script| script.is_untried()) {
-            library.borrow_mut().forget(&script.hash);
-        }
+        self.details().brought.take().iter().for_each(|hash| scripts.forget_untried(hash));
     }
 
     /// See [`Suspicion::refusal`].
@@ -132,8 +131,14 @@ impl Notes {
     }
 
     /// The scripts that the leader must have.
-    pub fn named_scripts(&self) -> &[Rc<Script>] {
+    pub fn named_scripts(&self) -> &[Script] {
         self.details.as_ref().map_or(&[], |details| &details.named)
+    }
+
+    /// The leader of `term` has the script, or has been asked for it.
+    pub fn settle_script(&mut self, hash: &Hash, term: u64) {
+        let named = self.details.iter_mut().flat_map(|details| &mut details.named);
+        named.filter(|script| script.hash == *hash).for_each(|script| script.settled_in = Some(term));
     }
 
     fn tracked(&self) -> &[Vec<u8>] {
@@ -152,7 +157,7 @@ impl Notes {
     pub fn read<'r, H: Handles>(
         &self,
         host: &mut impl Host<H>,
-        library: &RefCell<Library>,
+        scripts: &mut ScriptCache,
         (node, term): (u64, u64),
         reply: &'r [u8],
     ) -> Cow<'r, [u8]> {
@@ -164,9 +169,9 @@ impl Notes {
                 .named
                 .iter()
                 .filter(|script| script.body().is_some())
-                .for_each(|script| _ = library.borrow_mut().forget(&script.hash));
+                .for_each(|script| scripts.forget(&script.hash));
         } else if !reply.starts_with(b"-") && *reply != *b"+QUEUED\r\n" {
-            details.brought.iter().for_each(|script| script.settle(term));
+            details.brought.iter().for_each(|hash| scripts.settle(hash, term));
         }
         for Message { position, channel, is_sharded, subscribers: before } in &details.messages {
             let here = if node == host.status().node_id {

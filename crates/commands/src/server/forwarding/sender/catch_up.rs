@@ -8,56 +8,45 @@
 //!
 //! Nothing else depends on the wait, so it may end at any time.
 
-use super::client::Client;
-use crate::link::{BatchOutcome, Forwarded};
-use crate::server::forwarding::host::Handles;
+use super::outcome::Outcome;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A node that is further behind invalidates all keys.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// Finds the last reply in `outcome` whose command has published a message, and returns its position.
-pub(crate) fn last_message<H: Handles>(client: &mut Client<H>, outcome: &BatchOutcome) -> Option<usize> {
-    let BatchOutcome::Replies(replies) = outcome else { return None };
-    let has_run = |reply: &[u8]| matches!(reply, [b':' | b'*', b'0'..=b'9', ..]);
-    let answered = client.pipeline.commands().zip(replies).enumerate();
-    answered
-        .filter(|(_, (command, reply))| command.notes.publishes && has_run(reply))
-        .map(|(at, _)| at)
-        .last()
+/// An outcome that its client does not get yet.
+pub struct Held {
+    pub client: u64,
+    pub batch: u64,
+    pub outcome: Outcome,
+    /// With 0 the outcome waits only for the earlier ones.
+    pub barrier: u64,
 }
 
-struct Waiting {
-    barrier: u64,
-    until: Duration,
-    report: Forwarded,
-}
-
-/// The reports on batches, in order of their arrival.
+/// The held outcomes in order of their arrival, each with the end of its wait.
 #[derive(Default)]
-pub struct CatchUp(VecDeque<Waiting>);
+pub struct CatchUp(VecDeque<(Held, Duration)>);
 
 impl CatchUp {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// With `barrier` 0 the report waits only for the earlier ones.
-    pub fn push(&mut self, report: Forwarded, barrier: u64, now: Duration) {
-        self.0.push_back(Waiting { barrier, until: now + MAX_WAIT, report });
+    pub fn push(&mut self, held: Held, now: Duration) {
+        self.0.push_back((held, now + MAX_WAIT));
     }
 
-    /// Takes the next report that has waited enough. `passed` is the last barrier that the server has passed.
+    /// Takes the next outcome that has waited enough. `passed` is the last barrier that the server has passed.
     pub fn take(
         &mut self,
         passed: u64,
         now: Duration,
-        awaits_receipt: impl Fn(&Forwarded) -> bool,
-    ) -> Option<Forwarded> {
-        self.0.front().filter(|first| {
-            first.barrier <= passed && !awaits_receipt(&first.report) || first.until <= now
-        })?;
-        self.0.pop_front().map(|first| first.report)
+        awaits_receipt: impl Fn(&Held) -> bool,
+    ) -> Option<Held> {
+        self.0
+            .front()
+            .filter(|(first, until)| first.barrier <= passed && !awaits_receipt(first) || *until <= now)?;
+        self.0.pop_front().map(|(first, _)| first)
     }
 }

@@ -1,19 +1,20 @@
 //! One client with forwarded commands: takes its commands, and gives it their replies.
 
 use super::attempts::{Attempts, MIN_PAUSE};
-use super::bookkeeping::Notes;
-use super::pipeline::{encode, Command, Disconnect, Pipeline, Refusal, SPOILER};
-use super::pool::Kind;
-use super::receipts::Flight;
-use super::reply_place::Slot;
-use super::script_cache::{Library, Script};
-use super::transaction::{may_write, Place, Verb};
+use super::bookkeeping::Bookkeeping;
+use super::pipeline::{Command, Pipeline, Refusal};
+use super::pool::Purpose;
+use super::reply_place::ReplyPlace;
+use super::script_cache::{Hash, Script, ScriptCache};
+use super::sharing::Kind;
+use super::transaction::{Destination, Verb};
+use crate::consensus::Term;
 use crate::link::ForwardedSession;
 use crate::model::errors::moved;
 use crate::server::commands::Class;
-use crate::server::forwarding::host::{Call, Effect, Fact, Handles, Host};
+use crate::server::forwarding::command::{encode, may_write, SPOILER};
+use crate::server::forwarding::host::{is_on, Call, Disconnect, Effect, Fact, Handles, Host};
 use bytes::Bytes;
-use std::cell::RefCell;
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,37 +22,30 @@ use std::time::Duration;
 /// Longer replies of a burst do not wait for its last reply, but go into the server's output, where its limits count them.
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
-/// A batch of this node's own, which settles the scripts of a client's next batch.
-pub struct Errands {
-    pub connection: u64,
-    /// Those that have no reply yet.
-    pub scripts: VecDeque<Rc<Script>>,
-}
-
 pub struct Client<H: Handles> {
     pub id: u64,
-    pub pipeline: Pipeline<Slot<H>>,
+    pub pipeline: Pipeline<ReplyPlace<H>>,
     /// The replies that wait for the placeholder of a later command.
     joined: Vec<u8>,
-    /// The notes on the commands that the transaction has queued, and their number.
-    queued: (Notes, usize),
-    /// How many reports on its batch wait for this node to catch up.
-    pub waiting_reports: usize,
-    /// The number of the last batch, and the node that it went to.
-    pub batch: (u64, u64),
-    /// The term in which that node leads.
-    pub term: u64,
-    pub flight: Flight,
-    /// How often a connection was lost in that term since the last reply.
+    /// The bookkeeping for the commands that the transaction has queued, and their number.
+    queued: (Bookkeeping, usize),
+    /// How many outcomes of its batch wait for this node to catch up.
+    pub held: usize,
+    /// The number of the last batch, the node that it went to, and the term in which that node leads.
+    pub batch: u64,
+    pub node: u64,
+    pub term: Term,
+    /// How often a connection was lost in that term, and how often other clients have caused a cut, since the last reply.
     pub losses: u32,
-    /// That batch, if it is not one of the client's commands.
-    pub errands: Option<Errands>,
-    /// The connection of the client's batch, or of its transaction.
+    pub cuts: u32,
+    /// The scripts that have no reply yet, if that batch settles scripts for the client's next one.
+    pub settling: VecDeque<Script>,
+    /// The connection that the client has for itself: for a batch that it does not share, or for its transaction.
     pub connection: Option<u64>,
-    /// That connection has ended, or is about to.
-    pub is_spent: bool,
-    /// It has found no connection of this kind for its next batch.
-    pub lacks: Option<Kind>,
+    /// It has found no connection for its next batch.
+    pub lacks: Option<Purpose>,
+    /// A shutdown has ended the wait of its blocking command, which must not be sent again.
+    pub is_hung_up: bool,
     pub attempts: Attempts,
     /// The term in which its first command was due.
     first_term: Option<u64>,
@@ -73,9 +67,9 @@ fn publisher<H: Handles>(host: &impl Host<H>, user: impl FnOnce() -> Vec<u8>) ->
 }
 
 /// The first placeholder that is in the client's output.
-fn first_placeholder<H: Handles>(pipeline: &Pipeline<Slot<H>>) -> Option<&H::Placeholder> {
-    pipeline.slots().find_map(|slot| match slot {
-        Slot::Reserved(placeholder) if H::takes_reply(placeholder) => Some(placeholder),
+fn first_placeholder<H: Handles>(pipeline: &Pipeline<ReplyPlace<H>>) -> Option<&H::Placeholder> {
+    pipeline.places().find_map(|place| match place {
+        ReplyPlace::Reserved(placeholder) if H::takes_reply(placeholder) => Some(placeholder),
         _ => None,
     })
 }
@@ -87,15 +81,16 @@ impl<H: Handles> Client<H> {
             pipeline: Pipeline::default(),
             joined: Vec::new(),
             queued: Default::default(),
-            waiting_reports: 0,
-            batch: (0, 0),
+            held: 0,
+            batch: 0,
+            node: 0,
             term: 0,
-            flight: Flight::default(),
             losses: 0,
-            errands: None,
+            cuts: 0,
+            settling: VecDeque::new(),
             connection: None,
-            is_spent: false,
             lacks: None,
+            is_hung_up: false,
             attempts: Attempts::new(host.leader_wait(), host.now()),
             first_term: None,
             is_interrupted: false,
@@ -121,17 +116,24 @@ impl<H: Handles> Client<H> {
         }
     }
 
-    /// The leader has named the connection of the batch as the cause of its crash or stall (P16).
-    pub fn blame(&mut self, library: &RefCell<Library>) {
+    /// The leader has named a command of this client as the cause of its crash or stall (P16).
+    pub fn blame(&mut self, scripts: &mut ScriptCache) {
         let sent = self.pipeline.sent();
-        self.pipeline.commands().take(sent).for_each(|command| command.notes.blame(library));
-        for script in self.errands.iter().flat_map(|errands| &errands.scripts) {
-            library.borrow_mut().forget(&script.hash);
+        self.pipeline.commands().take(sent).for_each(|command| command.bookkeeping.blame(scripts));
+        for script in &self.settling {
+            scripts.forget(&script.hash);
         }
-        if self.errands.is_some() {
-            let naming = self.pipeline.commands().filter(|command| !command.notes.named_scripts().is_empty());
-            naming.for_each(|command| command.notes.suspicion().blame());
+        if !self.settling.is_empty() {
+            let naming =
+                self.pipeline.commands().filter(|command| !command.bookkeeping.named_scripts().is_empty());
+            naming.for_each(|command| command.bookkeeping.suspicion().blame());
         }
+    }
+
+    /// The client's commands, or those that settle its scripts, are in this batch.
+    pub fn note_sent(&mut self, batch: u64, node: u64, term: Term, now: Duration) {
+        (self.batch, self.node, self.term, self.is_hung_up) = (batch, node, term, false);
+        self.attempts.sends(node, now);
     }
 
     /// The connection of the batch is lost.
@@ -140,7 +142,7 @@ impl<H: Handles> Client<H> {
         let (sent, time) = (self.pipeline.sent(), self.attempts.since_sent(now));
         for command in self.pipeline.commands().take(sent) {
             let is_blocking = command.verb == Verb::Block;
-            command.notes.suspicion().note_loss(self.term, is_blocking.then_some(time));
+            command.bookkeeping.suspicion().note_loss(self.term, is_blocking.then_some(time));
         }
     }
 
@@ -149,34 +151,34 @@ impl<H: Handles> Client<H> {
         self.attempts = Attempts::new(host.leader_wait(), host.now());
     }
 
+    /// The rest of the batch has had no effect, and no leader is to blame for that.
+    pub fn send_again_at_once(&mut self, host: &impl Host<H>) {
+        self.pipeline.take_back();
+        self.restart_wait(host);
+    }
+
     /// The rest of the batch was not executed, and is sent again after a pause.
-    pub fn retry(&mut self, library: &RefCell<Library>, now: Duration) -> Result<(), Disconnect> {
+    pub fn retry(&mut self, scripts: &mut ScriptCache, now: Duration) -> Result<(), Disconnect> {
         self.pipeline.take_back();
         self.attempts.pause(now);
-        if self.flight.is_long() {
-            self.attempts.end_pause(now);
-        }
-        self.rewind(library)
+        self.rewind(scripts)
     }
 
     /// The connection of the client's transaction, if it has one, cannot be used any more.
-    pub fn rewind(&mut self, library: &RefCell<Library>) -> Result<(), Disconnect> {
-        self.is_spent |= self.connection.is_some();
-        self.pipeline.rewind(|words| (Notes::of_replayed(library, words), Slot::Hidden))
+    pub fn rewind(&mut self, scripts: &mut ScriptCache) -> Result<(), Disconnect> {
+        self.pipeline.rewind(|words| (Bookkeeping::of_replayed(scripts, words), ReplyPlace::Hidden))
     }
 
     /// Adds the command of the calling client to the pipeline. Returns its user if a burst may follow. An error is its reply.
     pub fn push(
         &mut self,
         host: &mut impl Host<H>,
-        library: &RefCell<Library>,
+        scripts: &mut ScriptCache,
         call: Call,
         is_withheld: bool,
     ) -> Result<Option<H::User>, String> {
-        let (words, class) = (call.words(), call.class);
-        let is_only_message = class == Class::Publish
-            && !self.pipeline.transaction.is_open()
-            && !crate::server::forwarding::is_on(host);
+        let (words, class) = (call.words(), call.known.class);
+        let is_only_message = class == Class::Publish && !self.pipeline.transaction.is_open() && !is_on(host);
         let forwarded_session = if is_only_message {
             publisher(host, || host.forwarded_session().user)
         } else {
@@ -188,10 +190,10 @@ impl<H: Handles> Client<H> {
             self.pipeline.transaction.spoil();
         }
         let (mut verb, forwarded_session, user, aborts) =
-            match self.pipeline.transaction.place(&words, class, forwarded_session) {
-                Place::Leader(verb, forwarded_session) => (verb, forwarded_session, authorized?, false),
-                Place::Abort(forwarded_session) => (Verb::Exec, forwarded_session, None, true),
-                Place::Refused(reason) => return Err(authorized.err().unwrap_or(reason)),
+            match self.pipeline.transaction.destination(&words, class, forwarded_session) {
+                Destination::Leader(verb, forwarded_session) => (verb, forwarded_session, authorized?, false),
+                Destination::Abort(forwarded_session) => (Verb::Exec, forwarded_session, None, true),
+                Destination::Refused(reason) => return Err(authorized.err().unwrap_or(reason)),
             };
         let may_block = matches!(class, Class::Blocking { .. }) && !self.pipeline.transaction.is_queuing();
         if may_block && host.blocks(&words) {
@@ -201,12 +203,12 @@ impl<H: Handles> Client<H> {
         let is_full = self.pipeline.is_filled_by(encoded.len());
         let stops = is_withheld || self.is_parked() || is_full;
         let blocks = (stops || verb == Verb::Block) && call.is_fresh;
-        let slot = match blocks.then(|| host.block()).flatten() {
-            Some(blocked) => Slot::Blocked(blocked),
-            None if verb == Verb::Block && !self.is_parked() => Slot::Parked,
+        let place = match blocks.then(|| host.block()).flatten() {
+            Some(blocked) => ReplyPlace::Blocked(blocked),
+            None if verb == Verb::Block && !self.is_parked() => ReplyPlace::Parked,
             None => {
                 self.reserve_parked(host);
-                Slot::Reserved(host.reserve(self.id))
+                ReplyPlace::Reserved(host.reserve(self.id))
             }
         };
         // The server must go on reading a client that waits for a key, to notice when it disconnects.
@@ -218,57 +220,85 @@ impl<H: Handles> Client<H> {
             self.restart_wait(host);
         }
         let is_plain = matches!(class, Class::Read | Class::Write) && !self.pipeline.transaction.is_open();
-        let begins_burst = is_plain && !stops && slot.can_be_joined() && !host.is(Fact::Tracks(self.id));
+        let begins_burst = is_plain && !stops && place.can_be_joined() && !host.is(Fact::Tracks(self.id));
         if aborts {
-            let (encoded, forwarded_session, notes) =
-                (encode(&[SPOILER]), forwarded_session.clone(), Notes::default());
+            let (encoded, forwarded_session, bookkeeping) =
+                (encode(&[SPOILER]), forwarded_session.clone(), Bookkeeping::default());
             self.pipeline.push(Command {
                 encoded,
                 forwarded_session,
                 verb: Verb::Other,
+                kind: Kind::Exclusive,
                 may_write: false,
                 is_withheld,
-                notes,
-                slot: Slot::Hidden,
+                bookkeeping,
+                place: ReplyPlace::Hidden,
             });
         }
-        let mut notes = self.place_notes(Notes::of(host, library, self.id, class, &words), verb);
-        notes.accept(host, self.id, matches!(slot, Slot::Reserved(_)));
+        let mut bookkeeping =
+            self.place_bookkeeping(Bookkeeping::of(host, scripts, self.id, class, &words), verb);
+        bookkeeping.accept(host, self.id, matches!(place, ReplyPlace::Reserved(_)));
         let may_write =
             verb == Verb::Exec || !self.pipeline.transaction.is_queuing() && may_write(words[0], class);
-        self.pipeline.push(Command { encoded, forwarded_session, verb, may_write, is_withheld, notes, slot });
+        let kind = Kind::of(call.known, verb);
+        self.pipeline.push(Command {
+            encoded,
+            forwarded_session,
+            verb,
+            kind,
+            may_write,
+            is_withheld,
+            bookkeeping,
+            place,
+        });
         Ok(user.filter(|_| begins_burst))
     }
 
-    /// Returns the notes that go with the reply to the next command.
-    fn place_notes(&mut self, mut notes: Notes, verb: Verb) -> Notes {
+    /// Returns the bookkeeping that go with the reply to the next command.
+    fn place_bookkeeping(&mut self, mut bookkeeping: Bookkeeping, verb: Verb) -> Bookkeeping {
         match verb {
             _ if !self.pipeline.transaction.is_queuing() => self.queued = Default::default(),
             Verb::Exec => return std::mem::take(&mut self.queued).0,
             Verb::Multi | Verb::Watch | Verb::Discard => {}
             _ => {
-                self.queued.0.queue(&mut notes, self.queued.1);
+                self.queued.0.queue(&mut bookkeeping, self.queued.1);
                 self.queued.1 += 1;
             }
         }
-        notes
+        bookkeeping
     }
 
     /// Whether a batch is under way.
     pub fn is_sending(&self) -> bool {
-        self.pipeline.sent() > 0 || self.errands.is_some()
-    }
-
-    /// The connection of the batch under way.
-    pub fn carrier(&self) -> Option<u64> {
-        self.errands.as_ref().map(|errands| errands.connection).or(self.connection)
+        self.pipeline.sent() > 0 || !self.settling.is_empty()
     }
 
     /// The scripts of the next batch that are not settled with the leader of `term`, each once.
-    pub fn unsettled_scripts(&self, term: u64) -> VecDeque<Rc<Script>> {
-        let named = self.pipeline.next_batch().flat_map(|command| command.notes.named_scripts());
-        let mut seen = HashSet::new();
-        named.filter(|script| !script.is_settled(term) && seen.insert(Rc::as_ptr(script))).cloned().collect()
+    pub fn unsettled_scripts(&self, scripts: &ScriptCache, term: Term) -> VecDeque<Script> {
+        let named = self.pipeline.next_batch().flat_map(|command| command.bookkeeping.named_scripts());
+        let mut unsettled: VecDeque<_> =
+            named.filter(|script| !scripts.is_settled(script, term)).cloned().collect();
+        if unsettled.len() > 1 {
+            let mut seen = HashSet::new();
+            unsettled.retain(|script| seen.insert(script.hash));
+        }
+        unsettled
+    }
+
+    /// The leader has the script, or has been asked for it.
+    pub fn settle_script(&mut self, scripts: &mut ScriptCache, hash: &Hash) {
+        scripts.settle(hash, self.term);
+        self.pipeline.commands().for_each(|command| command.bookkeeping.settle_script(hash, self.term));
+    }
+
+    /// The index of the last of these replies whose command has published a message.
+    pub fn last_message(&self, replies: &[Bytes]) -> Option<usize> {
+        let has_run = |reply: &[u8]| matches!(reply, [b':' | b'*', b'0'..=b'9', ..]);
+        let answered = self.pipeline.iter().zip(replies).enumerate();
+        answered
+            .filter(|(_, (command, reply))| command.bookkeeping.publishes && has_run(reply))
+            .map(|(at, _)| at)
+            .last()
     }
 
     /// Adds the next command of a burst, unless it would fill the window.
@@ -277,26 +307,27 @@ impl<H: Handles> Client<H> {
             return false;
         }
         let last = self.pipeline.commands().next_back().expect("a burst begins with a command");
-        assert!(last.slot.can_be_joined(), "only the end of a turn fills a slot, and that ends the burst");
-        let (slot, forwarded_session) =
-            (std::mem::replace(&mut last.slot, Slot::Joined), last.forwarded_session.clone());
-        let notes = Notes::of_plain(may_write);
+        assert!(last.place.can_be_joined(), "only the end of a turn fills a place, and that ends the burst");
+        let (place, forwarded_session) =
+            (std::mem::replace(&mut last.place, ReplyPlace::Joined), last.forwarded_session.clone());
+        let bookkeeping = Bookkeeping::of_plain(may_write);
         self.pipeline.push(Command {
             encoded,
             forwarded_session,
             verb: Verb::Other,
+            kind: Kind::Plain,
             may_write,
             is_withheld: false,
-            notes,
-            slot,
+            bookkeeping,
+            place,
         });
         true
     }
 
-    /// Frees the slots of a client to which the server writes no more.
+    /// Frees the places of a client to which the server writes no more.
     pub fn abandon(mut self, host: &mut impl Host<H>) {
         self.resume_reading(host);
-        self.pipeline.into_slots().for_each(|slot| slot.fill(host, self.id, &mut Vec::new(), b""));
+        self.pipeline.into_places().for_each(|place| place.fill(host, self.id, &mut Vec::new(), b""));
     }
 
     /// Shares the session with the last command if it is the same.
@@ -307,19 +338,20 @@ impl<H: Handles> Client<H> {
         }
     }
 
-    pub fn last_slot(&mut self) -> Option<&mut Slot<H>> {
-        self.pipeline.commands().next_back().map(|last| &mut last.slot)
+    pub fn last_place(&mut self) -> Option<&mut ReplyPlace<H>> {
+        self.pipeline.commands().next_back().map(|last| &mut last.place)
     }
 
     pub fn is_parked(&mut self) -> bool {
-        matches!(self.last_slot(), Some(Slot::Parked))
+        matches!(self.last_place(), Some(ReplyPlace::Parked))
     }
 
     /// To be called before this node's server answers a command of the client itself.
     pub fn reserve_parked(&mut self, host: &mut impl Host<H>) {
         if self.is_parked() {
-            let parked = self.pipeline.commands().filter(|command| matches!(command.slot, Slot::Parked));
-            parked.for_each(|command| command.slot = Slot::Reserved(host.reserve(self.id)));
+            let parked =
+                self.pipeline.commands().filter(|command| matches!(command.place, ReplyPlace::Parked));
+            parked.for_each(|command| command.place = ReplyPlace::Reserved(host.reserve(self.id)));
         }
     }
 
@@ -327,11 +359,11 @@ impl<H: Handles> Client<H> {
     /// replies would pile up here.
     pub fn separate_bursts(&mut self, host: &mut impl Host<H>) {
         let mut joined = Vec::new();
-        for slot in self.pipeline.commands().map(|command| &mut command.slot) {
-            match slot {
-                Slot::Joined => joined.push(slot),
-                Slot::Reserved(shared) => joined.drain(..).for_each(|slot| {
-                    *slot = host.reserve_before(shared).map_or(Slot::Joined, Slot::Reserved)
+        for place in self.pipeline.commands().map(|command| &mut command.place) {
+            match place {
+                ReplyPlace::Joined => joined.push(place),
+                ReplyPlace::Reserved(shared) => joined.drain(..).for_each(|place| {
+                    *place = host.reserve_before(shared).map_or(ReplyPlace::Joined, ReplyPlace::Reserved)
                 }),
                 _ => {}
             }
@@ -342,39 +374,38 @@ impl<H: Handles> Client<H> {
     pub fn pass_on(
         &mut self,
         host: &mut impl Host<H>,
-        library: &RefCell<Library>,
+        scripts: &mut ScriptCache,
         reply: &[u8],
     ) -> Result<(), Disconnect> {
         let first = self.pipeline.first().expect("a reply has a command");
-        let reply = first.notes.read(host, library, (self.batch.1, self.term), reply);
-        self.flight.answered += 1;
-        self.flight.answered_bytes += reply.len();
-        if !matches!(first.slot, Slot::Hidden) {
-            self.losses = 0;
+        let reply = first.bookkeeping.read(host, scripts, (self.node, self.term), reply);
+        if !matches!(first.place, ReplyPlace::Hidden) {
+            (self.losses, self.cuts) = (0, 0);
         }
         self.answer(host, &reply)
     }
 
     fn answer(&mut self, host: &mut impl Host<H>, reply: &[u8]) -> Result<(), Disconnect> {
         let first = self.pipeline.commands().next().expect("a reply has a command");
-        let (waits_for_key, notes) = (first.verb == Verb::Block, std::mem::take(&mut first.notes));
-        let (slot, reply) = self.pipeline.answer(reply)?;
-        if matches!(slot, Slot::Blocked(_) | Slot::Parked) && !waits_for_key {
+        let (waits_for_key, bookkeeping) =
+            (first.verb == Verb::Block, std::mem::take(&mut first.bookkeeping));
+        let (place, reply) = self.pipeline.answer(reply)?;
+        if matches!(place, ReplyPlace::Blocked(_) | ReplyPlace::Parked) && !waits_for_key {
             host.carry_out(Effect::NoteLateReply(self.id));
         }
-        self.fill(host, slot, reply);
-        notes.conclude(host, self.id);
+        self.fill(host, place, reply);
+        bookkeeping.conclude(host, self.id);
         Ok(())
     }
 
     /// Gives the client the reply to the command that has just left the pipeline.
-    fn fill(&mut self, host: &mut impl Host<H>, mut slot: Slot<H>, reply: &[u8]) {
+    fn fill(&mut self, host: &mut impl Host<H>, mut place: ReplyPlace<H>, reply: &[u8]) {
         if self.joined.len() + reply.len() >= MAX_JOINED_BYTES {
-            if let (Slot::Joined, Some(shared)) = (&slot, first_placeholder(&self.pipeline)) {
-                slot = host.reserve_before(shared).map_or(slot, Slot::Reserved);
+            if let (ReplyPlace::Joined, Some(shared)) = (&place, first_placeholder(&self.pipeline)) {
+                place = host.reserve_before(shared).map_or(place, ReplyPlace::Reserved);
             }
         }
-        slot.fill(host, self.id, &mut self.joined, reply);
+        place.fill(host, self.id, &mut self.joined, reply);
         self.written_early_at = None;
         if self.pipeline.first().is_none_or(|first| first.verb == Verb::Block) {
             self.resume_reading(host);
@@ -406,8 +437,8 @@ impl<H: Handles> Client<H> {
             Refusal::Error(reason) => reason.clone(),
         };
         let error = format!("-{error}\r\n");
-        let (slot, reply) = self.pipeline.refuse(refusal, error.as_bytes())?;
-        self.fill(host, slot, reply);
+        let (place, reply) = self.pipeline.refuse(refusal, error.as_bytes())?;
+        self.fill(host, place, reply);
         Ok(())
     }
 

@@ -45,11 +45,14 @@ pub struct Paused {
     pub client: u64,
     pub connection: u64,
     pub size: ReplySize,
+    /// Replies for other clients are behind this one, so the connection does not wait for `client` to read.
+    pub is_urgent: bool,
 }
 
 /// A medium or long reply that is being fetched or read.
 struct Place {
     client: u64,
+    connection: u64,
     size: ReplySize,
     is_arriving: bool,
     until: Duration,
@@ -109,35 +112,40 @@ impl Flow {
     }
 
     pub fn pause(&mut self, paused: Paused) {
-        self.paused.push_back(paused);
+        match paused.is_urgent {
+            true => self.paused.push_front(paused),
+            false => self.paused.push_back(paused),
+        }
     }
 
     pub fn has_paused(&self) -> bool {
         !self.paused.is_empty()
     }
 
-    /// The client's connection has brought replies, or has ended.
-    pub fn note_report(&mut self, client: u64, now: Duration) {
-        self.paused.retain(|paused| paused.client != client);
-        for place in self.places.iter_mut().filter(|place| place.client == client && place.is_arriving) {
+    /// The connection has brought replies, or has ended.
+    pub fn note_report(&mut self, connection: u64, now: Duration) {
+        self.paused.retain(|paused| paused.connection != connection);
+        for place in
+            self.places.iter_mut().filter(|place| place.connection == connection && place.is_arriving)
+        {
             (place.is_arriving, place.until) = (false, now + READING_TIME);
         }
     }
 
-    /// Returns the connections that may read on, in the order in which they have paused.
+    /// Returns the connections that may read on, the urgent ones first, and then in the order in which they have paused.
     pub fn resume(&mut self, now: Duration) -> Vec<u64> {
         let (mut places, mut resumed) = (std::mem::take(&mut self.places), Vec::new());
         places.retain(|place| now < place.until && (place.is_arriving || !self.has_room(place.client, now)));
         for paused in std::mem::take(&mut self.paused) {
-            let Paused { client, connection, size } = paused;
+            let Paused { client, connection, size, is_urgent } = paused;
             let most = if size == ReplySize::Long { LONG_PLACES } else { MEDIUM_PLACES };
-            if places.iter().filter(|place| place.size == size).count() >= most || !self.has_room(client, now)
-            {
+            let has_room = is_urgent || self.has_room(client, now);
+            if places.iter().filter(|place| place.size == size).count() >= most || !has_room {
                 self.paused.push_back(paused);
                 continue;
             }
             if size != ReplySize::Short {
-                places.push(Place { client, size, is_arriving: true, until: now + ARRIVAL_TIME });
+                places.push(Place { client, connection, size, is_arriving: true, until: now + ARRIVAL_TIME });
             }
             resumed.push(connection);
         }
@@ -145,10 +153,8 @@ impl Flow {
         resumed
     }
 
-    /// The client has disconnected.
+    /// The client has disconnected. Its connection is closed, or goes on for other clients.
     pub fn forget(&mut self, client: u64) {
-        self.paused.retain(|paused| paused.client != client);
-        self.places.retain(|place| place.client != client);
         self.backlogs.remove(&client);
     }
 }
@@ -160,7 +166,7 @@ mod tests {
     const NOW: Duration = Duration::from_secs(100);
 
     fn pause(flow: &mut Flow, client: u64, size: ReplySize) {
-        flow.pause(Paused { client, connection: client, size });
+        flow.pause(Paused { client, connection: client, size, is_urgent: false });
     }
 
     #[test]
@@ -209,7 +215,7 @@ mod tests {
         assert_eq!(flow.resume(NOW), [], "the reply has arrived, and is not read yet");
         flow.measure(1, 0, 0, || 0, NOW);
         assert_eq!(flow.resume(NOW), [3]);
-        flow.forget(2);
+        flow.note_report(2, NOW);
         assert_eq!(flow.resume(NOW), [4]);
         assert_eq!(flow.resume(NOW + ARRIVAL_TIME), [5, 6], "two connections hang");
     }

@@ -3,22 +3,21 @@
 //! A [`Pipeline`] has at most one batch under way. The leader executes a batch in order, and executes nothing behind a command that
 //! it has redirected. So the unanswered commands can be sent to the next leader without repeating or reordering any.
 
-use super::bookkeeping::Notes;
+use super::bookkeeping::Bookkeeping;
 use super::replay::{Replay, Step};
+use super::sharing::{self, Kind, Lane};
 use super::transaction::{Transaction, TransactionStage, Verb};
 use crate::consensus::Index;
 use crate::link::ForwardedSession;
-use crate::resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
-use bytes::{Bytes, BytesMut};
+use crate::server::forwarding::command::{encode, stream_ids, words_of};
+use crate::server::forwarding::host::Disconnect;
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// A client with this many unanswered commands, or bytes of them, is blocked until they are answered.
 const MAX_COMMANDS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
-
-/// No server has this command. Unlike `DISCARD`, it needs no right.
-pub const SPOILER: &[u8] = b"RAFT.SPOILED-TRANSACTION";
 
 const OK: &[u8] = b"+OK\r\n";
 const QUEUED: &[u8] = b"+QUEUED\r\n";
@@ -27,69 +26,23 @@ const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of previous er
 /// The errors of `WATCH` that the commands on its keys will get as well.
 const LASTING: [&[u8]; 3] = [b"-NOPERM", b"-MOVED", b"-CROSSSLOT"];
 
-/// An unanswered command. `slot` is the place of its reply in the client's output.
+/// An unanswered command. `place` is the place of its reply in the client's output.
 pub struct Command<S> {
     pub encoded: Bytes,
     pub forwarded_session: Rc<ForwardedSession>,
     pub verb: Verb,
+    pub kind: Kind,
     /// It may have an effect on the log. In a transaction only `EXEC` does.
     pub may_write: bool,
     /// The command came during a shutdown, and is sent only if that is aborted.
     pub is_withheld: bool,
-    pub notes: Notes,
-    pub slot: S,
+    pub bookkeeping: Bookkeeping,
+    pub place: S,
 }
 
 impl<S> Command<S> {
     pub fn words(&self) -> Vec<&[u8]> {
         words_of(&self.encoded)
-    }
-}
-
-/// The name and arguments; none for a command that is too long for the log.
-pub fn words_of(encoded: &[u8]) -> Vec<&[u8]> {
-    let mut parser = CommandParser::default();
-    match parser.parse(encoded, &Limits::STREAM) {
-        Ok(Some(_)) => parser.args().iter().map(|range| &encoded[range.clone()]).collect(),
-        _ => Vec::new(),
-    }
-}
-
-pub fn encode(words: &[&[u8]]) -> Bytes {
-    let mut encoded = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
-    encode_command(&mut encoded, words);
-    encoded.into()
-}
-
-/// Encodes many commands into few allocations.
-#[derive(Default)]
-pub struct Encoder(BytesMut);
-
-impl Encoder {
-    /// An unanswered command keeps its whole block alive.
-    const BLOCK_BYTES: usize = 4096;
-
-    pub fn encode<'w>(&mut self, words: impl ExactSizeIterator<Item = &'w [u8]> + Clone) -> Bytes {
-        let most: usize = words.clone().map(|word| word.len() + 16).sum::<usize>() + 16;
-        if self.0.capacity() < most {
-            self.0 = BytesMut::with_capacity(most.max(Self::BLOCK_BYTES));
-        }
-        write_array_header(&mut self.0, words.len());
-        words.for_each(|word| write_bulk(&mut self.0, word));
-        let encoded = self.0.split().freeze();
-        if most > Self::BLOCK_BYTES {
-            self.0 = BytesMut::new(); // the rest of a large block would keep it alive
-        }
-        encoded
-    }
-}
-
-/// The ids of an `XREAD`; empty for any other command.
-pub fn stream_ids<'a, 'w>(words: &'a [&'w [u8]]) -> &'a [&'w [u8]] {
-    let is_xread = words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"xread"));
-    match words.iter().position(|word| is_xread && word.eq_ignore_ascii_case(b"streams")) {
-        Some(streams) => &words[words.len() - (words.len() - streams - 1) / 2..],
-        None => &[],
     }
 }
 
@@ -101,36 +54,13 @@ pub enum Refusal {
     Error(String),
 }
 
-/// Why a client must be disconnected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Disconnect {
-    #[error(
-        "the leader had its command and did not answer, and a node of an earlier release prevents receipts"
-    )]
-    NoReceipts,
-    #[error("the leader had its command and did not answer, and the log here may lack its receipt")]
-    Gap,
-    #[error("the leader has begun its command, and has logged no reply")]
-    NoReply,
-    #[error("the leader had its command and did not answer, and no leader has told the outcome in time")]
-    TimedOut,
-    #[error("the leader closes the connection each time that it gets its command")]
-    Repeated,
-    #[error("it has closed its connection while its command was waiting for a leader")]
-    HungUp,
-    #[error("this node shuts down while it waits for a key")]
-    Shutdown,
-    #[error("its transaction cannot be continued")]
-    Transaction,
-    #[error("this node's server was busy for longer than busy-reply-threshold, and may have taken a part of its transaction")]
-    Busy,
-}
-
 pub struct Pipeline<S> {
     commands: VecDeque<Command<S>>,
     bytes: usize,
     /// Length of the batch under way. Invariant: `sent <= commands.len()`.
     sent: usize,
+    /// No batch is longer. The commands behind a cut are sent in vain, so batches shrink after a cut, and grow again.
+    limit: usize,
     /// The client's transaction behind its last command, if all unanswered ones succeed.
     pub transaction: Transaction,
     /// The transaction behind the last reply.
@@ -150,6 +80,7 @@ impl<S> Default for Pipeline<S> {
             commands: VecDeque::new(),
             bytes: 0,
             sent: 0,
+            limit: MAX_COMMANDS,
             transaction: Transaction::default(),
             answered: TransactionStage::None,
             aborted: None,
@@ -166,11 +97,6 @@ impl<S> Pipeline<S> {
         replay.steps()?.iter().for_each(|step| self.transaction.note(step.verb, &step.forwarded_session));
         (self.answered, self.replay) = (self.transaction.stage(), replay);
         Some(())
-    }
-
-    /// For each unanswered command of the batch under way, whether it may write.
-    pub fn sent_writes(&self) -> impl DoubleEndedIterator<Item = bool> + ExactSizeIterator + '_ {
-        self.commands.range(..self.sent).map(|command| command.may_write)
     }
 
     /// Whether a command of the batch under way may wait for a key.
@@ -194,8 +120,12 @@ impl<S> Pipeline<S> {
         self.commands.iter_mut()
     }
 
-    pub fn slots(&self) -> impl Iterator<Item = &S> {
-        self.commands.iter().map(|command| &command.slot)
+    pub fn iter(&self) -> impl Iterator<Item = &Command<S>> {
+        self.commands.iter()
+    }
+
+    pub fn places(&self) -> impl Iterator<Item = &S> {
+        self.commands.iter().map(|command| &command.place)
     }
 
     /// Whether the client's next command need not go the way of the earlier ones.
@@ -205,7 +135,7 @@ impl<S> Pipeline<S> {
 
     /// The error for the first command if the unanswered commands must not go to the leader of `term` (P16).
     pub fn suspicion(&self, term: u64) -> Option<&'static str> {
-        self.commands.iter().find_map(|command| command.notes.refusal(term))
+        self.commands.iter().find_map(|command| command.bookkeeping.refusal(term))
     }
 
     /// Whether another command of this length fills the window.
@@ -233,7 +163,7 @@ impl<S> Pipeline<S> {
     /// or has answered a blocking command.
     pub fn next_batch(&self) -> impl Iterator<Item = &Command<S>> {
         let mut is_complete = false;
-        self.commands.iter().take_while(move |next| {
+        self.commands.iter().take(self.limit).take_while(move |next| {
             !std::mem::replace(&mut is_complete, matches!(next.verb, Verb::Since | Verb::Block))
                 && next.forwarded_session == self.commands[0].forwarded_session
                 && !next.is_withheld
@@ -248,12 +178,24 @@ impl<S> Pipeline<S> {
         self.next_batch().try_fold(self.answered, after) == Some(TransactionStage::None)
     }
 
-    /// Begins the next batch.
-    pub fn send(&mut self) -> (ForwardedSession, Vec<Bytes>) {
+    /// The lane of the next batch, if other clients may share that batch.
+    pub fn lane(&self) -> Option<Lane> {
+        let commands =
+            self.next_batch().map(|command| (command.kind, command.may_write, command.encoded.len()));
+        (!self.continues() && self.is_brief()).then(|| sharing::lane(commands)).flatten()
+    }
+
+    /// Begins the next batch, and returns its commands.
+    pub fn send(&mut self) -> impl Iterator<Item = &Command<S>> {
         assert_eq!(self.sent, 0, "a client has one batch under way");
-        let batch: Vec<Bytes> = self.next_batch().map(|command| command.encoded.clone()).collect();
-        self.sent = batch.len();
-        (ForwardedSession::clone(&self.commands[0].forwarded_session), batch)
+        self.sent = self.next_batch().count();
+        self.limit = MAX_COMMANDS.min(2 * self.limit);
+        self.commands.range(..self.sent)
+    }
+
+    /// The leader has cut the batch after so many of these commands.
+    pub fn shorten_batches(&mut self, answered: usize) {
+        self.limit = 2 * answered;
     }
 
     /// Ends a batch whose unanswered commands were not executed, and returns their number.
@@ -261,9 +203,12 @@ impl<S> Pipeline<S> {
         std::mem::take(&mut self.sent)
     }
 
-    /// The connection of the transaction is lost. Puts its answered commands before the others, each with the notes and the
-    /// slot that `complete` makes for its words.
-    pub fn rewind(&mut self, complete: impl Fn(&[&[u8]]) -> (Notes, S)) -> Result<(), Disconnect> {
+    /// The connection of the transaction is lost. Puts its answered commands before the others, each with the bookkeeping and the
+    /// place that `complete` makes for its words.
+    pub fn rewind(
+        &mut self,
+        mut complete: impl FnMut(&[&[u8]]) -> (Bookkeeping, S),
+    ) -> Result<(), Disconnect> {
         assert_eq!(self.sent, 0, "P1: only commands that were not executed are sent again");
         if !self.continues() {
             return Ok(());
@@ -273,17 +218,18 @@ impl<S> Pipeline<S> {
             self.bytes -= command.encoded.len();
         }
         for Step { encoded, forwarded_session, verb } in steps.into_iter().rev() {
-            let (notes, slot) = complete(&words_of(&encoded));
+            let (bookkeeping, place) = complete(&words_of(&encoded));
             self.bytes += encoded.len();
             let (may_write, is_withheld) = (false, false);
             self.commands.push_front(Command {
                 encoded,
                 forwarded_session,
                 verb,
+                kind: Kind::Exclusive,
                 may_write,
                 is_withheld,
-                notes,
-                slot,
+                bookkeeping,
+                place,
             });
         }
         self.answered = TransactionStage::None;
@@ -330,7 +276,7 @@ impl<S> Pipeline<S> {
         true
     }
 
-    /// Takes the first command off, and returns its slot with the reply for the client.
+    /// Takes the first command off, and returns its place with the reply for the client.
     pub fn answer<'r>(&mut self, reply: &'r [u8]) -> Result<(S, &'r [u8]), Disconnect> {
         let verb = self.commands[0].verb;
         let (before, expected) = (self.answered, self.answered.after(verb));
@@ -396,17 +342,17 @@ impl<S> Pipeline<S> {
         if self.commands.is_empty() {
             self.transaction.settle(self.answered);
         }
-        command.slot
+        command.place
     }
 
-    pub fn into_slots(self) -> impl Iterator<Item = S> {
-        self.commands.into_iter().map(|command| command.slot)
+    pub fn into_places(self) -> impl Iterator<Item = S> {
+        self.commands.into_iter().map(|command| command.place)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::transaction::Place;
+    use super::super::transaction::Destination;
     use super::*;
     use crate::server::commands::Class;
 
@@ -426,10 +372,11 @@ mod tests {
             encoded,
             forwarded_session: forwarded_session(database),
             verb,
+            kind: Kind::Plain,
             may_write: true,
             is_withheld: false,
-            notes: Notes::default(),
-            slot: (),
+            bookkeeping: Bookkeeping::default(),
+            place: (),
         });
     }
 
@@ -443,12 +390,12 @@ mod tests {
     fn only_unanswered_commands_are_sent_again_and_a_batch_has_one_forwarded_session() {
         let mut pipeline = pipeline(&["INCR a", "INCR b"]);
         push(&mut pipeline, "INCR c", 1);
-        assert_eq!(pipeline.send().1.len(), 2);
+        assert_eq!(pipeline.send().count(), 2);
         pipeline.answer(b":1\r\n").unwrap();
         assert_eq!(pipeline.take_back(), 1);
-        assert_eq!(pipeline.send().1, [encode(&[b"INCR", b"b"])]);
+        assert_eq!(Vec::from_iter(pipeline.send().map(Command::words)), [[&b"INCR"[..], b"b"]]);
         pipeline.answer(b":1\r\n").unwrap();
-        assert_eq!(pipeline.send().0.database, 1);
+        assert_eq!(pipeline.send().next().unwrap().forwarded_session.database, 1);
     }
 
     #[test]
@@ -478,11 +425,11 @@ mod tests {
     fn a_command_that_the_leader_does_not_see_spoils_the_transaction() {
         for (name, class, database) in [("set", Class::Write, 1), ("subscribe", Class::Local, 0)] {
             let mut transaction = pipeline(&["MULTI"]).transaction;
-            let place = transaction.place(&[name.as_bytes()], class, forwarded_session(database));
-            assert!(matches!(place, Place::Refused(_)), "{name}");
+            let place = transaction.destination(&[name.as_bytes()], class, forwarded_session(database));
+            assert!(matches!(place, Destination::Refused(_)), "{name}");
             assert_eq!(
-                transaction.place(&[b"EXEC"], Class::Local, forwarded_session(0)),
-                Place::Abort(forwarded_session(0))
+                transaction.destination(&[b"EXEC"], Class::Local, forwarded_session(0)),
+                Destination::Abort(forwarded_session(0))
             );
         }
     }

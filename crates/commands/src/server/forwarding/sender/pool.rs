@@ -1,8 +1,8 @@
-//! The connections to the leader's server, which the clients of this node share.
+//! Bounds the number of connections to the leader's server, and keeps the idle ones.
 //!
-//! A client has a connection while its batch is under way, and for as long as the leader keeps a transaction for it. A *brief*
-//! batch neither waits for a key nor leaves a transaction open. Only so many of those are at a leader at a time, and the other
-//! clients stand in line. So thousands of clients neither fill the leader's `maxclients`, nor make a handshake each with a new leader.
+//! A *brief* batch neither waits for a key nor leaves a transaction open. Only so many connections carry those to a leader at
+//! a time, and the other clients stand in line. So thousands of users neither fill the leader's `maxclients`, nor make a
+//! handshake each with a new leader.
 //!
 //! A connection that nobody has used for [`IDLE_FOR`] is closed, so a burst does not keep places at the leader.
 //!
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The brief batches of users at a time, and the idle connections that are kept.
+/// The connections with brief batches of users at a time, and the idle connections that are kept.
 pub const USERS: usize = 1024;
 /// The same for clients that only publish, so that the default settings need few descriptors.
 const PUBLISHERS: usize = 16;
@@ -26,18 +26,18 @@ pub const IDLE_FOR: Duration = Duration::from_secs(5);
 
 /// The connections of users, and those in the session of a publisher, are kept apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum Purpose {
     User,
     Publisher,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 2] = [Kind::User, Kind::Publisher];
+impl Purpose {
+    pub const ALL: [Purpose; 2] = [Purpose::User, Purpose::Publisher];
 
-    pub fn of(forwarded_session: &ForwardedSession) -> Kind {
+    pub fn of(forwarded_session: &ForwardedSession) -> Purpose {
         match forwarded_session.is_publisher() {
-            true => Kind::Publisher,
-            false => Kind::User,
+            true => Purpose::Publisher,
+            false => Purpose::User,
         }
     }
 
@@ -47,7 +47,6 @@ impl Kind {
 }
 
 struct Loan {
-    client: u64,
     forwarded_session: Rc<ForwardedSession>,
     /// The node that has the batch, if that is brief.
     brief_at: Option<u64>,
@@ -79,31 +78,30 @@ pub struct Pool {
 }
 
 impl Pool {
-    fn brief(&self, kind: Kind, node: u64) -> usize {
-        self.shelves[kind as usize].brief.get(&node).copied().unwrap_or(0)
+    fn brief(&self, purpose: Purpose, node: u64) -> usize {
+        self.shelves[purpose as usize].brief.get(&node).copied().unwrap_or(0)
     }
 
-    fn has_room(&self, kind: Kind, node: u64, is_brief: bool, now: Duration) -> bool {
-        let (brief, has_idle) = (self.brief(kind, node), !self.shelves[kind as usize].idle.is_empty());
-        (!is_brief || brief < kind.limit()) && (self.full_until <= now || has_idle || brief == 0)
+    fn has_room(&self, purpose: Purpose, node: u64, is_brief: bool, now: Duration) -> bool {
+        let (brief, has_idle) = (self.brief(purpose, node), !self.shelves[purpose as usize].idle.is_empty());
+        (!is_brief || brief < purpose.limit()) && (self.full_until <= now || has_idle || brief == 0)
     }
 
     /// Returns a connection for a batch to `node`, or `None` if the client must stand in line.
     pub fn lend(
         &mut self,
-        client: u64,
         forwarded_session: &Rc<ForwardedSession>,
         node: u64,
         is_brief: bool,
         now: Duration,
     ) -> Option<u64> {
-        let kind = Kind::of(forwarded_session);
-        if !self.has_room(kind, node, is_brief, now) {
+        let purpose = Purpose::of(forwarded_session);
+        if !self.has_room(purpose, node, is_brief, now) {
             return None;
         }
         let may_open = self.full_until <= now
-            && self.shelves[kind as usize].idle.len() + self.brief(kind, node) < kind.limit();
-        let shelf = &mut self.shelves[kind as usize];
+            && self.shelves[purpose as usize].idle.len() + self.brief(purpose, node) < purpose.limit();
+        let shelf = &mut self.shelves[purpose as usize];
         // A change of session costs a round trip each time.
         let fitting = shelf.idle.iter().rposition(|idle| idle.forwarded_session == *forwarded_session);
         let connection = match fitting.or((!may_open && !shelf.idle.is_empty()).then_some(0)) {
@@ -116,25 +114,20 @@ impl Pool {
         *shelf.brief.entry(node).or_default() += usize::from(is_brief);
         self.loans.insert(
             connection,
-            Loan { client, forwarded_session: forwarded_session.clone(), brief_at: is_brief.then_some(node) },
+            Loan { forwarded_session: forwarded_session.clone(), brief_at: is_brief.then_some(node) },
         );
         Some(connection)
-    }
-
-    /// The client that has this connection.
-    pub fn borrower(&self, connection: u64) -> Option<u64> {
-        self.loans.get(&connection).map(|loan| loan.client)
     }
 
     /// Ends a loan, and returns whether the connection is kept. `is_clean`: the leader keeps nothing on it for its client.
     pub fn take_back(&mut self, connection: u64, is_clean: bool, now: Duration) -> bool {
         let Loan { forwarded_session, brief_at, .. } = self.loans.remove(&connection).expect("it was lent");
-        let kind = Kind::of(&forwarded_session);
-        let shelf = &mut self.shelves[kind as usize];
+        let purpose = Purpose::of(&forwarded_session);
+        let shelf = &mut self.shelves[purpose as usize];
         if let Some(node) = brief_at {
             *shelf.brief.get_mut(&node).expect("it was counted") -= 1;
         }
-        let is_kept = is_clean && shelf.idle.len() < kind.limit();
+        let is_kept = is_clean && shelf.idle.len() < purpose.limit();
         shelf.idle.extend(is_kept.then_some(Idle { connection, forwarded_session, since: now }));
         is_kept
     }
@@ -153,20 +146,24 @@ impl Pool {
     pub fn note_full(&mut self, connection: u64, node: u64, now: Duration) -> bool {
         self.full_until = now + FULL_FOR;
         let loan = &self.loans[&connection];
-        let kind = Kind::of(&loan.forwarded_session);
-        !self.shelves[kind as usize].idle.is_empty()
-            || self.brief(kind, node) > usize::from(loan.brief_at.is_some())
+        let purpose = Purpose::of(&loan.forwarded_session);
+        !self.shelves[purpose as usize].idle.is_empty()
+            || self.brief(purpose, node) > usize::from(loan.brief_at.is_some())
     }
 
-    pub fn line_up(&mut self, client: u64, kind: Kind) {
-        self.shelves[kind as usize].line.push_back(client);
+    pub fn line_up(&mut self, client: u64, purpose: Purpose) {
+        self.shelves[purpose as usize].line.push_back(client);
+    }
+
+    pub fn has_line(&self, purpose: Purpose) -> bool {
+        !self.shelves[purpose as usize].line.is_empty()
     }
 
     /// Takes the next client out of the line if `leader` has room. Without a leader nobody waits for a connection.
     pub fn next_in_line(&mut self, leader: Option<u64>, now: Duration) -> Option<u64> {
-        Kind::ALL.into_iter().find_map(|kind| {
-            let has_room = leader.is_none_or(|node| self.has_room(kind, node, true, now));
-            has_room.then(|| self.shelves[kind as usize].line.pop_front()).flatten()
+        Purpose::ALL.into_iter().find_map(|purpose| {
+            let has_room = leader.is_none_or(|node| self.has_room(purpose, node, true, now));
+            has_room.then(|| self.shelves[purpose as usize].line.pop_front()).flatten()
         })
     }
 }
@@ -184,25 +181,24 @@ mod tests {
     #[test]
     fn only_brief_batches_at_one_leader_stand_in_line() {
         let mut pool = Pool::default();
-        let lent: Vec<u64> =
-            (0..).map_while(|client| pool.lend(client, &forwarded_session(0), 2, true, NOW)).collect();
+        let lent: Vec<u64> = (0..).map_while(|_| pool.lend(&forwarded_session(0), 2, true, NOW)).collect();
         assert_eq!(lent.len(), USERS);
-        assert!(pool.lend(7, &forwarded_session(0), 2, false, NOW).is_some());
-        [8, 9, 10].into_iter().for_each(|client| pool.line_up(client, Kind::User));
+        assert!(pool.lend(&forwarded_session(0), 2, false, NOW).is_some());
+        [8, 9, 10].into_iter().for_each(|client| pool.line_up(client, Purpose::User));
         assert_eq!(
             [Some(2), Some(3), None].map(|node| pool.next_in_line(node, NOW)),
             [None, Some(8), Some(9)]
         );
         assert!(pool.take_back(lent[5], true, NOW));
         assert_eq!(pool.next_in_line(Some(2), NOW), Some(10));
-        assert_eq!(pool.lend(10, &forwarded_session(1), 2, true, NOW), Some(lent[5]));
+        assert_eq!(pool.lend(&forwarded_session(1), 2, true, NOW), Some(lent[5]));
     }
 
     #[test]
     fn a_clean_connection_is_lent_again_in_its_forwarded_session() {
         let mut pool = Pool::default();
         for (database, is_clean, expected) in [(0, true, 1), (1, true, 2), (0, false, 1), (0, true, 3)] {
-            assert_eq!(pool.lend(7, &forwarded_session(database), 2, true, NOW), Some(expected));
+            assert_eq!(pool.lend(&forwarded_session(database), 2, true, NOW), Some(expected));
             pool.take_back(expected, is_clean, NOW);
         }
     }
@@ -210,10 +206,10 @@ mod tests {
     #[test]
     fn one_busy_client_does_not_keep_the_connections_of_a_past_burst() {
         let (mut pool, session) = (Pool::default(), forwarded_session(0));
-        let burst = [7, 8, 9].map(|client| pool.lend(client, &session, 2, true, NOW).unwrap());
+        let burst = [7, 8, 9].map(|_| pool.lend(&session, 2, true, NOW).unwrap());
         burst.into_iter().for_each(|connection| assert!(pool.take_back(connection, true, NOW)));
         for now in (1..5).map(|step| NOW + IDLE_FOR * step / 5) {
-            let connection = pool.lend(7, &session, 2, true, now).unwrap();
+            let connection = pool.lend(&session, 2, true, now).unwrap();
             pool.take_back(connection, true, now);
             assert_eq!(pool.take_expired(now), []);
         }
@@ -224,12 +220,11 @@ mod tests {
     #[test]
     fn at_a_full_leader_clients_wait_for_the_connections_that_it_has_taken() {
         let mut pool = Pool::default();
-        let [taken, refused] =
-            [7, 8].map(|client| pool.lend(client, &forwarded_session(0), 2, true, NOW).unwrap());
+        let [taken, refused] = [7, 8].map(|_| pool.lend(&forwarded_session(0), 2, true, NOW).unwrap());
         assert!(pool.note_full(refused, 2, NOW) && !pool.take_back(refused, false, NOW));
-        assert_eq!(pool.lend(8, &forwarded_session(1), 2, true, NOW), None);
+        assert_eq!(pool.lend(&forwarded_session(1), 2, true, NOW), None);
         pool.take_back(taken, true, NOW);
-        assert_eq!(pool.lend(8, &forwarded_session(1), 2, true, NOW), Some(taken));
+        assert_eq!(pool.lend(&forwarded_session(1), 2, true, NOW), Some(taken));
         assert!(!pool.note_full(taken, 2, NOW), "there is no other");
     }
 }

@@ -1,10 +1,9 @@
-//! The node that forwards: what the log says of a client's batch, and what follows from that if its connection is lost.
+//! What the log says of a batch, and what follows from that if its connection is lost.
 
-use super::pipeline::Disconnect;
-use crate::link::{Aside, BatchOutcome};
+use crate::link::Aside;
 use crate::model::receipts::{BatchName, Receipt};
 use crate::resp::ReplyEnd;
-use crate::server::forwarding::output_copies::SHORT_BATCH_BYTES;
+use crate::server::forwarding::host::Disconnect;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -46,16 +45,39 @@ impl Record {
     }
 }
 
+/// What the connection of a batch would have brought.
+pub struct Verdict {
+    /// The logged answers, each with the position of its command.
+    pub answers: Vec<(usize, Answer)>,
+    /// The number of replies among them.
+    pub replies: usize,
+    /// No command from this position on has had an effect, unless a receipt is missing.
+    begun: usize,
+    has_gap: bool,
+}
+
+#[derive(Clone)]
+pub enum Answer {
+    Reply(Bytes),
+    Note(Vec<Bytes>),
+}
+
+impl Verdict {
+    /// Fails if the write at `position`, which has no logged reply, may have had an effect.
+    pub fn check(&self, position: usize) -> Result<(), Disconnect> {
+        match self.has_gap {
+            true => Err(Disconnect::Gap),
+            false if position < self.begun => Err(Disconnect::NoReply),
+            false => Ok(()),
+        }
+    }
+}
+
 #[derive(Default)]
-pub struct Flight {
+pub struct Receipts {
     /// Present if the batch has a tag.
     pub name: Option<BatchName>,
-    /// The replies that the client has been given, and their length.
-    pub answered: usize,
-    pub answered_bytes: usize,
     pub doubt: Option<Doubt>,
-    /// A shutdown has ended the wait of its blocking command, which must not be sent again.
-    pub is_hung_up: bool,
     /// The full name of the batch is known only once it is in doubt. Until then the receipts of a clone's batch are kept
     /// too, apart from its own (P15).
     records: Vec<Record>,
@@ -65,19 +87,11 @@ pub struct Flight {
     split_turn: Option<u64>,
 }
 
-impl Flight {
-    pub fn new(name: Option<BatchName>) -> Flight {
-        Flight { name, ..Flight::default() }
+impl Receipts {
+    pub fn new(name: Option<BatchName>) -> Receipts {
+        Receipts { name, ..Receipts::default() }
     }
 
-    /// Whether the leader may have sent the rest of the batch back only because of the replies so far. That rest is sent
-    /// again at once. If the leader had another reason, it sends that second batch back without any reply.
-    pub fn is_long(&self) -> bool {
-        // The leader counts the memory of the replies, which is up to a block of 20 KiB more than their length.
-        self.answered_bytes >= SHORT_BATCH_BYTES / 4
-    }
-
-    /// Takes a receipt for any batch of this client.
     pub fn add(&mut self, receipt: Receipt) {
         if !self.name.is_some_and(|name| name.may_become(receipt.number)) {
             return;
@@ -105,9 +119,9 @@ impl Flight {
         self.own_record().is_some_and(|at| self.records[at].is_closed)
     }
 
-    /// Whether the log has yet to show the unanswered command at `position`, and can be expected to.
+    /// Whether the log has yet to show the command at `position`, and can be expected to.
     pub fn awaits_receipt(&self, position: usize) -> bool {
-        let is_awaited = |record: &Record| !record.has_gap && record.begun <= self.answered + position;
+        let is_awaited = |record: &Record| !record.has_gap && record.begun <= position;
         self.name.is_some() && !self.has_gap && self.records.iter().all(is_awaited)
     }
 
@@ -120,35 +134,32 @@ impl Flight {
         self.split_turn = (!is_over).then_some(turn);
     }
 
-    /// Whether the log counts a command as begun whose reply only its leader can still give.
-    pub fn lacks_reply(&self) -> bool {
-        self.records.iter().any(|record| record.answers().max(self.answered) < record.begun)
+    /// Whether the log counts a command as begun whose reply only its leader can still give. `answered` replies have come.
+    pub fn lacks_reply(&self, answered: usize) -> bool {
+        self.records.iter().any(|record| record.answers().max(answered) < record.begun)
     }
 
-    /// What the connection would have brought, once the log is final. No command after these replies has had an effect.
-    /// `may_write` tells that for each unanswered command of the batch.
-    pub fn settle(&mut self, may_write: &[bool]) -> Result<Vec<BatchOutcome>, Disconnect> {
+    /// Ends the doubt. The log must be final for this batch.
+    pub fn settle(&mut self) -> Verdict {
         let record = self.own_record().map(|at| self.records.swap_remove(at)).unwrap_or_default();
         let nonce = self.doubt.take().expect("only a batch in doubt is settled").nonce;
-        let (mut output, mut outcomes) = (Bytes::from(record.output), Vec::new());
-        let mut replies = 0;
+        let has_gap = self.has_gap || record.has_gap || self.split_turn.is_some();
+        let mut verdict = Verdict { answers: Vec::new(), replies: 0, begun: record.begun, has_gap };
+        let mut output = Bytes::from(record.output);
         while let Ok(Some(length)) = ReplyEnd::default().find(&output) {
             let answer = output.split_to(length);
-            let outcome = match Aside::of(&answer, &nonce) {
-                Some(Aside::Redirection(_)) => return Ok(outcomes),
-                Some(Aside::Note(words)) => BatchOutcome::Note(words),
-                None => BatchOutcome::Replies(vec![answer]),
-            };
-            let is_new = (self.answered..self.answered + may_write.len()).contains(&replies);
-            replies += usize::from(matches!(outcome, BatchOutcome::Replies(_)));
-            outcomes.extend(is_new.then_some(outcome));
+            match Aside::of(&answer, &nonce) {
+                // The leader has executed nothing from here on.
+                Some(Aside::Redirection(_) | Aside::Later) => {
+                    return Verdict { begun: 0, has_gap: false, ..verdict }
+                }
+                Some(Aside::Note(words)) => verdict.answers.push((verdict.replies, Answer::Note(words))),
+                None => {
+                    verdict.answers.push((verdict.replies, Answer::Reply(answer)));
+                    verdict.replies += 1;
+                }
+            }
         }
-        let mut unanswered =
-            (self.answered..).zip(may_write).filter(|(at, writes)| *at >= replies && **writes);
-        match unanswered.next() {
-            Some(_) if self.has_gap || record.has_gap || self.split_turn.is_some() => Err(Disconnect::Gap),
-            Some((at, _)) if at < record.begun => Err(Disconnect::NoReply),
-            _ => Ok(outcomes),
-        }
+        verdict
     }
 }

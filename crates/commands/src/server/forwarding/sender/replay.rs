@@ -5,10 +5,10 @@
 //!
 //! The index is the commit index that the former leader has told this node at that `WATCH`.
 
-use super::pipeline::{encode, words_of, SPOILER};
 use super::transaction::Verb;
 use crate::consensus::Index;
 use crate::link::ForwardedSession;
+use crate::server::forwarding::command::{encode, words_of, SPOILER};
 use bytes::Bytes;
 use std::rc::Rc;
 

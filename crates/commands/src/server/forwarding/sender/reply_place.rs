@@ -12,51 +12,51 @@ use crate::server::forwarding::host::{Effect, Handles, Host};
 /// The first room for joined replies, which saves growing it in small steps.
 const JOINED_BYTES: usize = 1000;
 
-/// Invariant: the slots of one client are `Reserved` and `Joined` ones, then `Parked` ones, then at most one `Blocked`.
+/// Invariant: the places of one client are `Reserved` and `Joined` ones, then `Parked` ones, then at most one `Blocked`.
 /// After a `Joined` one comes another, or a `Reserved` one.
-pub enum Slot<H: Handles> {
+pub enum ReplyPlace<H: Handles> {
     /// The server continues with the commands that it has read, and puts its own replies after the placeholder.
     Reserved(H::Placeholder),
     /// The reply shares the placeholder of the next command.
     Joined,
-    /// The command is this node's own, and the client gets no reply. Another slot follows.
+    /// The command is this node's own, and the client gets no reply. Another place follows.
     Hidden,
     /// The client is not blocked, although its command has no reply yet. Unlike a blocked client it survives
-    /// `REPLICAOF`. The slot must be reserved before the server answers a later command.
+    /// `REPLICAOF`. The place must be reserved before the server answers a later command.
     Parked,
     /// The server executes no further command of the client, and notices when it disconnects.
     Blocked(H::Blocked),
 }
 
-impl<H: Handles> Slot<H> {
+impl<H: Handles> ReplyPlace<H> {
     /// Unblocks the client without a reply.
     pub fn park(&mut self, host: &mut impl Host<H>) {
-        if let Slot::Blocked(blocked) = *self {
-            *self = Slot::Parked;
+        if let ReplyPlace::Blocked(blocked) = *self {
+            *self = ReplyPlace::Parked;
             host.carry_out(Effect::Unblock(blocked));
         }
     }
 
-    /// Whether the reply of a next command can share this slot.
+    /// Whether the reply of a next command can share this place.
     pub fn can_be_joined(&self) -> bool {
-        matches!(self, Slot::Reserved(placeholder) if H::takes_reply(placeholder))
+        matches!(self, ReplyPlace::Reserved(placeholder) if H::takes_reply(placeholder))
     }
 
-    /// Gives the client its reply. All earlier slots must have been filled. `joined` collects the replies of `Joined` slots.
+    /// Gives the client its reply. All earlier places must have been filled. `joined` collects the replies of `Joined` places.
     pub fn fill(mut self, host: &mut impl Host<H>, client: u64, joined: &mut Vec<u8>, reply: &[u8]) {
         self.park(host);
         match self {
-            Slot::Hidden => {}
-            Slot::Joined => {
+            ReplyPlace::Hidden => {}
+            ReplyPlace::Joined => {
                 if joined.is_empty() {
                     joined.reserve(JOINED_BYTES);
                 }
                 joined.extend_from_slice(reply);
             }
-            Slot::Reserved(placeholder) if joined.is_empty() => {
+            ReplyPlace::Reserved(placeholder) if joined.is_empty() => {
                 host.carry_out(Effect::Fill(placeholder, reply))
             }
-            Slot::Reserved(placeholder) => {
+            ReplyPlace::Reserved(placeholder) => {
                 joined.extend_from_slice(reply);
                 host.carry_out(Effect::Fill(placeholder, &std::mem::take(joined)));
             }

@@ -1,16 +1,15 @@
 //! The scripts that the clients of this node have used. A server caches scripts for itself, and a forwarded connection outlives the
 //! server that has executed them, so a client could not know that it must load them again.
 //!
-//! Before a command names a script by its hash, the script is *settled* with the leader of this term by an errand: this node gives
+//! Before a command names a script by its hash, the script is *settled* with the leader of this term: this node gives
 //! the leader its body, or fetches that if it has none. A node that begins to lead loads all that it has.
 
-use super::pipeline::encode;
+use crate::consensus::Term;
 use crate::resp::{parse_part, Part};
+use crate::server::forwarding::command::encode;
 use crate::server::scripts::hides_writes;
 use bytes::Bytes;
-use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, HashMap};
-use std::rc::Rc;
 
 /// So many scripts are kept that came only by `EVAL`, as in the cache of Redis since 7.4.
 const MAX_EVALUATED: usize = 500;
@@ -28,10 +27,10 @@ pub fn hash_of(body: &[u8]) -> Hash {
 /// What a command does with the cache of scripts.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Use<'a, 'w> {
-    /// `is_loaded`: by `SCRIPT LOAD`, so the server never evicts it.
+    /// `is_kept`: by `SCRIPT LOAD`, so the server never evicts it.
     Brings {
         body: &'w [u8],
-        is_loaded: bool,
+        is_kept: bool,
     },
     Names(&'a [&'w [u8]]),
     Flushes,
@@ -40,8 +39,8 @@ pub enum Use<'a, 'w> {
 impl<'a, 'w> Use<'a, 'w> {
     pub fn of(words: &'a [&'w [u8]]) -> Option<Self> {
         let is = |word: &[u8], wanted: &[&[u8]]| wanted.iter().any(|one| word.eq_ignore_ascii_case(one));
-        let brings = |body, is_loaded| {
-            (!hides_writes(|at| words.get(at).copied())).then_some(Use::Brings { body, is_loaded })
+        let brings = |body, is_kept| {
+            (!hides_writes(|at| words.get(at).copied())).then_some(Use::Brings { body, is_kept })
         };
         match words {
             [name, _, _, inner @ ..] if is(name, &[b"raft.once"]) && !is(inner.first()?, &[b"raft.once"]) => {
@@ -59,44 +58,22 @@ impl<'a, 'w> Use<'a, 'w> {
     }
 }
 
+/// A script as a command has found it. The command keeps this copy, even if the cache drops the script meanwhile.
+#[derive(Clone)]
 pub struct Script {
     pub hash: Hash,
-    body: OnceCell<Bytes>,
+    body: Option<Bytes>,
     /// The term whose leader has the script, or has been asked for it.
-    settled_in: Cell<Option<u64>>,
-    /// This node's server has it in its cache.
-    pub is_here: Cell<bool>,
+    pub settled_in: Option<Term>,
 }
 
 impl Script {
-    fn new(hash: Hash) -> Rc<Script> {
-        Rc::new(Script {
-            hash,
-            body: OnceCell::new(),
-            settled_in: Cell::new(None),
-            is_here: Cell::new(false),
-        })
-    }
-
     pub fn body(&self) -> Option<&Bytes> {
-        self.body.get()
-    }
-
-    pub fn is_settled(&self, term: u64) -> bool {
-        self.settled_in.get() == Some(term)
-    }
-
-    /// Whether no server is known to have compiled the script.
-    pub fn is_untried(&self) -> bool {
-        self.settled_in.get().is_none() && !self.is_here.get()
-    }
-
-    pub fn settle(&self, term: u64) {
-        self.settled_in.set(Some(term));
+        self.body.as_ref()
     }
 
     /// The command that settles the script. It needs no right of any user.
-    pub fn errand(&self) -> Bytes {
+    pub fn settling_command(&self) -> Bytes {
         match self.body() {
             Some(body) => encode(&[b"RAFT.FORWARD", b"GIVE", body]),
             None => encode(&[b"RAFT.FORWARD", b"FETCH", &self.hash]),
@@ -104,72 +81,119 @@ impl Script {
     }
 }
 
-/// A script is dropped before all that have a higher rank: whether it was loaded, and the number of its last use.
+/// A script is dropped before all that have a higher rank: whether it came by `SCRIPT LOAD`, and the number of its last use.
 type Rank = (bool, u64);
 
+struct Entry {
+    body: Bytes,
+    settled_in: Option<Term>,
+    /// This node's server has the script in its own cache.
+    is_loaded: bool,
+    rank: Rank,
+}
+
 #[derive(Default)]
-pub struct Library {
-    /// All of these have a body.
-    scripts: HashMap<Hash, (Rc<Script>, Rank)>,
+pub struct ScriptCache {
+    scripts: HashMap<Hash, Entry>,
     ranks: BTreeMap<Rank, Hash>,
     uses: u64,
     evaluated: usize,
     bytes: usize,
 }
 
-impl Library {
-    pub fn all(&self) -> Vec<Rc<Script>> {
-        self.ranks.values().map(|hash| self.scripts[hash].0.clone()).collect()
+impl ScriptCache {
+    /// The scripts that this node's server is known to have.
+    pub fn loaded(&self) -> Vec<Hash> {
+        self.ranks.values().filter(|hash| self.is_loaded(hash)).copied().collect()
     }
 
-    pub fn learn(&mut self, hash: Hash, body: &[u8], is_loaded: bool) -> Rc<Script> {
-        let (script, was_loaded) = self.forget(&hash).unwrap_or_else(|| (Script::new(hash), false));
-        script.body.get_or_init(|| Bytes::copy_from_slice(body));
-        self.insert(script.clone(), is_loaded || was_loaded);
-        script
+    pub fn is_loaded(&self, hash: &Hash) -> bool {
+        self.scripts.get(hash).is_some_and(|entry| entry.is_loaded)
+    }
+
+    /// This node's server has the script now. Returns whether that was known.
+    pub fn note_loaded(&mut self, hash: &Hash) -> bool {
+        self.scripts.get_mut(hash).is_some_and(|entry| std::mem::replace(&mut entry.is_loaded, true))
+    }
+
+    /// Returns all scripts, which the caller loads into this node's server.
+    pub(super) fn load_all(&mut self) -> Vec<Bytes> {
+        self.scripts.values_mut().for_each(|entry| entry.is_loaded = true);
+        self.ranks.values().map(|hash| self.scripts[hash].body.clone()).collect()
+    }
+
+    /// `is_kept`: the script has come by `SCRIPT LOAD`.
+    pub fn learn(&mut self, hash: Hash, body: &[u8], is_kept: bool) {
+        let new = || Entry {
+            body: Bytes::copy_from_slice(body),
+            settled_in: None,
+            is_loaded: false,
+            rank: (false, 0),
+        };
+        let mut entry = self.remove(&hash).unwrap_or_else(new);
+        entry.rank.0 |= is_kept;
+        self.insert(hash, entry);
     }
 
     /// The script that a client names, without a body if it is not known here. Returns `None` if the word is no hash.
-    pub fn name(&mut self, word: &[u8]) -> Option<Rc<Script>> {
+    pub fn name(&mut self, word: &[u8]) -> Option<Script> {
         let mut hash: Hash = word.try_into().ok()?;
         hash.make_ascii_lowercase();
-        let Some((script, is_loaded)) = self.forget(&hash) else { return Some(Script::new(hash)) };
-        self.insert(script.clone(), is_loaded);
+        let Some(entry) = self.remove(&hash) else {
+            return Some(Script { hash, body: None, settled_in: None });
+        };
+        let script = Script { hash, body: Some(entry.body.clone()), settled_in: entry.settled_in };
+        self.insert(hash, entry);
         Some(script)
     }
 
-    /// Handles the reply to the script's errand. A leader of release 0.2 answers with an error, and is not asked again.
-    pub fn conclude(&mut self, script: &Script, reply: &[u8], term: u64) {
-        script.settle(term);
+    pub(super) fn is_settled(&self, script: &Script, term: Term) -> bool {
+        script.settled_in == Some(term)
+            || self.scripts.get(&script.hash).is_some_and(|entry| entry.settled_in == Some(term))
+    }
+
+    pub(super) fn settle(&mut self, hash: &Hash, term: Term) {
+        self.scripts.entry(*hash).and_modify(|entry| entry.settled_in = Some(term));
+    }
+
+    /// Takes the reply to [`Script::settling_command`], which has the body after a `FETCH`.
+    pub(super) fn learn_from_leader(&mut self, hash: Hash, reply: &[u8]) {
         if let Ok(Some((Part::Bulk(body), _))) = parse_part(reply) {
-            self.learn(script.hash, body, true).settle(term);
+            self.learn(hash, body, true);
         }
     }
 
-    /// Returns the script, and whether it was loaded.
-    pub fn forget(&mut self, hash: &Hash) -> Option<(Rc<Script>, bool)> {
-        let (script, rank) = self.scripts.remove(hash)?;
-        self.ranks.remove(&rank);
-        self.evaluated -= usize::from(!rank.0);
-        self.bytes -= bytes_of(&script);
-        Some((script, rank.0))
+    pub fn forget(&mut self, hash: &Hash) {
+        self.remove(hash);
     }
 
-    fn insert(&mut self, script: Rc<Script>, is_loaded: bool) {
+    /// Forgets the script unless some server is known to have compiled it.
+    pub(super) fn forget_untried(&mut self, hash: &Hash) {
+        if self.scripts.get(hash).is_some_and(|entry| entry.settled_in.is_none() && !entry.is_loaded) {
+            self.remove(hash);
+        }
+    }
+
+    fn remove(&mut self, hash: &Hash) -> Option<Entry> {
+        let entry = self.scripts.remove(hash)?;
+        self.ranks.remove(&entry.rank);
+        self.evaluated -= usize::from(!entry.rank.0);
+        self.bytes -= entry.body.len() + OVERHEAD_BYTES;
+        Some(entry)
+    }
+
+    fn insert(&mut self, hash: Hash, mut entry: Entry) {
         self.uses += 1;
-        self.evaluated += usize::from(!is_loaded);
-        self.bytes += bytes_of(&script);
-        self.ranks.insert((is_loaded, self.uses), script.hash);
-        self.scripts.insert(script.hash, (script, (is_loaded, self.uses)));
+        entry.rank.1 = self.uses;
+        self.evaluated += usize::from(!entry.rank.0);
+        self.bytes += entry.body.len() + OVERHEAD_BYTES;
+        self.ranks.insert(entry.rank, hash);
+        self.scripts.insert(hash, entry);
         while self.evaluated > MAX_EVALUATED || self.bytes > MAX_BYTES {
             let lowest = *self.ranks.values().next().expect("something is counted");
-            self.forget(&lowest);
+            self.remove(&lowest);
         }
     }
-}
-
-fn bytes_of(script: &Script) -> usize {
-    script.body().expect("the library has no script without a body").len() + OVERHEAD_BYTES
 }
 
 #[cfg(test)]
@@ -178,7 +202,7 @@ mod tests {
 
     #[test]
     fn commands_bring_name_or_flush_scripts() {
-        let brings = |is_loaded| Some(Use::Brings { body: b"x", is_loaded });
+        let brings = |is_kept| Some(Use::Brings { body: b"x", is_kept });
         for (line, expected) in [
             ("EVAL_RO x 0", brings(false)),
             ("script LOAD x", brings(true)),
@@ -198,18 +222,16 @@ mod tests {
 
     #[test]
     fn scripts_that_were_only_evaluated_and_long_unused_are_dropped_first() {
-        let mut library = Library::default();
-        let learn = |library: &mut Library, body: &[u8], is_loaded| {
-            library.learn(hash_of(body), body, is_loaded).hash
+        let mut cache = ScriptCache::default();
+        let learn = |cache: &mut ScriptCache, body: &[u8], is_kept| {
+            cache.learn(hash_of(body), body, is_kept);
+            hash_of(body)
         };
-        let [loaded, used, unused] = [b"a", b"b", b"c"].map(|body| learn(&mut library, body, body == b"a"));
-        library.name(&used.to_ascii_uppercase());
-        (1..MAX_EVALUATED).for_each(|number| _ = learn(&mut library, &number.to_le_bytes(), false));
-        assert_eq!(
-            [loaded, used, unused].map(|hash| library.scripts.contains_key(&hash)),
-            [true, true, false]
-        );
-        library.learn([0; 40], &vec![0; MAX_BYTES - OVERHEAD_BYTES], true);
-        assert_eq!((library.all().len(), library.evaluated, library.bytes), (1, 0, MAX_BYTES));
+        let [loaded, used, unused] = [b"a", b"b", b"c"].map(|body| learn(&mut cache, body, body == b"a"));
+        cache.name(&used.to_ascii_uppercase());
+        (1..MAX_EVALUATED).for_each(|number| _ = learn(&mut cache, &number.to_le_bytes(), false));
+        assert_eq!([loaded, used, unused].map(|hash| cache.scripts.contains_key(&hash)), [true, true, false]);
+        cache.learn([0; 40], &vec![0; MAX_BYTES - OVERHEAD_BYTES], true);
+        assert_eq!((cache.scripts.len(), cache.evaluated, cache.bytes), (1, 0, MAX_BYTES));
     }
 }

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 /// The time that a library has to act on the event. node-redis first asks the Sentinels again.
-pub const SWITCH_TIME: Duration = Duration::from_millis(200);
+pub const PAUSE_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Switch {
+pub enum SentinelPause {
     #[default]
     None,
     /// No other node is known to have led since this one.
@@ -20,20 +20,20 @@ pub enum Switch {
     Over,
 }
 
-impl Switch {
+impl SentinelPause {
     /// The state at `now`. `is_succeeded`: another node is known to lead.
     pub fn at(
         self,
         now: Duration,
         is_succeeded: bool,
         has_sentinel_clients: impl FnOnce() -> bool,
-    ) -> Switch {
+    ) -> SentinelPause {
         match self {
-            Switch::Led if !is_succeeded => self,
-            Switch::Led if has_sentinel_clients() => Switch::Until(now + SWITCH_TIME),
-            Switch::Until(end) if now < end => self,
-            Switch::Until(_) => Switch::Over,
-            Switch::None | Switch::Led | Switch::Over => Switch::None,
+            SentinelPause::Led if !is_succeeded => self,
+            SentinelPause::Led if has_sentinel_clients() => SentinelPause::Until(now + PAUSE_TIME),
+            SentinelPause::Until(end) if now < end => self,
+            SentinelPause::Until(_) => SentinelPause::Over,
+            SentinelPause::None | SentinelPause::Led | SentinelPause::Over => SentinelPause::None,
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::link::ForwardedSession;
 use crate::server::commands::Class;
+use crate::server::forwarding::command::{can_be_queued, is_for_scripts};
 use std::rc::Rc;
 
 /// The kinds of command that forwarding tells apart.
@@ -40,7 +41,7 @@ impl Verb {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum TransactionStage {
+pub(super) enum TransactionStage {
     #[default]
     None,
     Watching,
@@ -71,7 +72,7 @@ pub struct Transaction {
 
 /// Where a command goes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Destination {
     Leader(Verb, Rc<ForwardedSession>),
     /// The `EXEC` of a spoiled transaction. An unknown command goes before it, so that the leader discards the others.
     Abort(Rc<ForwardedSession>),
@@ -83,7 +84,7 @@ impl Transaction {
         self.stage != TransactionStage::None
     }
 
-    pub(crate) fn stage(&self) -> TransactionStage {
+    pub(super) fn stage(&self) -> TransactionStage {
         self.stage
     }
 
@@ -107,16 +108,23 @@ impl Transaction {
     }
 
     /// Decides on a command of a client that now speaks as `forwarded_session`.
-    pub fn place(&mut self, words: &[&[u8]], class: Class, forwarded_session: Rc<ForwardedSession>) -> Place {
+    pub fn destination(
+        &mut self,
+        words: &[&[u8]],
+        class: Class,
+        forwarded_session: Rc<ForwardedSession>,
+    ) -> Destination {
         let name = words[0];
-        let is_for_scripts = crate::server::forwarding::is_for_scripts(name, || words.get(1).copied(), class);
+        let is_for_scripts = is_for_scripts(name, || words.get(1).copied(), class);
         let verb = Verb::of(name, class);
         let Some(begun_as) = self.begun_as.clone().filter(|_| self.is_queuing()) else {
-            return Place::Leader(verb, forwarded_session);
+            return Destination::Leader(verb, forwarded_session);
         };
         let refusal = match verb {
             Verb::Discard => None,
-            Verb::Exec if self.is_spoiled || forwarded_session != begun_as => return Place::Abort(begun_as),
+            Verb::Exec if self.is_spoiled || forwarded_session != begun_as => {
+                return Destination::Abort(begun_as)
+            }
             _ if forwarded_session != begun_as => {
                 Some("ERR the database cannot change in a transaction that another node executes".to_string())
             }
@@ -127,10 +135,10 @@ impl Transaction {
             }
         };
         self.is_spoiled |= refusal.is_some();
-        refusal.map_or(Place::Leader(verb, begun_as), Place::Refused)
+        refusal.map_or(Destination::Leader(verb, begun_as), Destination::Refused)
     }
 
-    pub(crate) fn note(&mut self, verb: Verb, forwarded_session: &Rc<ForwardedSession>) {
+    pub(super) fn note(&mut self, verb: Verb, forwarded_session: &Rc<ForwardedSession>) {
         if verb == Verb::Multi && !self.is_queuing() {
             (self.begun_as, self.is_spoiled) = (Some(forwarded_session.clone()), false);
         }
@@ -138,31 +146,7 @@ impl Transaction {
     }
 
     /// All commands are answered, and their replies have led to `stage`.
-    pub(crate) fn settle(&mut self, stage: TransactionStage) {
+    pub(super) fn settle(&mut self, stage: TransactionStage) {
         self.stage = stage;
     }
-}
-
-/// Whether a command may have an effect on the log when it is executed. A command that this server does not know may.
-#[inline]
-pub fn may_write(name: &[u8], class: Class) -> bool {
-    class.writes()
-        || matches!(class, Class::Publish | Class::Unknown)
-        || class == Class::Local && name.eq_ignore_ascii_case(b"exec")
-}
-
-/// Whether the leader can execute the command without changing the state of the connection.
-pub(crate) fn can_be_queued(name: &[u8], class: Class) -> bool {
-    let is_harmless = [&b"ping"[..], b"echo", b"time"].iter().any(|word| name.eq_ignore_ascii_case(word));
-    is_harmless
-        || matches!(
-            class,
-            Class::Read
-                | Class::Write
-                | Class::Blocking { .. }
-                | Class::Wait
-                | Class::Publish
-                | Class::Transaction
-                | Class::Unknown
-        )
 }

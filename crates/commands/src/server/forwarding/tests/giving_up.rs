@@ -45,10 +45,10 @@ fn a_half_closed_client_is_served_unless_its_command_had_no_leader() {
 fn a_blamed_command_gets_an_error_and_its_client_goes_on() {
     for line in ["GET a", "EVAL x 0", "BRPOP a 0"] {
         let mut server = Server::after(&[line]);
-        server.report(BatchOutcome::Blamed);
+        server.report(BatchOutcome::Blamed { position: None });
         server.lose_leader();
         assert_eq!((server.sent(), server.output()), (vec![1], format!("-{STOPPED_LEADER}\r\n")), "{line}");
-        assert!(server.forwarding.follower.library.borrow().all().is_empty());
+        assert!(server.forwarding.sender().scripts().name(HASH.as_bytes()).unwrap().body().is_none());
         server.run("INCR b");
         server.pass(Duration::ZERO);
         assert_eq!(server.sent(), [1, 1]);
@@ -58,7 +58,7 @@ fn a_blamed_command_gets_an_error_and_its_client_goes_on() {
 #[test]
 fn a_blamed_write_that_was_committed_gets_its_reply() {
     let mut server = Server::after(&["INCR a", "INCR b"]);
-    server.report(BatchOutcome::Blamed);
+    server.report(BatchOutcome::Blamed { position: None });
     server.fail_over(vec![server.receipt(1, 0, ":1\r\n")]);
     assert_eq!(server.output(), format!(":1\r\n-{STOPPED_LEADER}\r\n"));
 }
@@ -66,13 +66,13 @@ fn a_blamed_write_that_was_committed_gets_its_reply() {
 #[test]
 fn a_blamed_transaction_is_refused_as_a_whole() {
     let mut server = Server::after(&["MULTI", "INCR a", "EXEC"]);
-    server.report(BatchOutcome::Blamed);
+    server.report(BatchOutcome::Blamed { position: None });
     server.lose_leader();
     assert!(server.output().starts_with(&format!("+OK\r\n-{STOPPED_LEADER}\r\n-EXECABORT")));
 
     let mut server = Server::after(&["MULTI", "INCR a", "EXEC"]);
     server.report(replies(&["+OK\r\n", "+QUEUED\r\n"]));
-    server.report(BatchOutcome::Blamed);
+    server.report(BatchOutcome::Blamed { position: None });
     server.lose_leader();
     assert_eq!(server.output(), format!("+OK\r\n+QUEUED\r\n-{STOPPED_LEADER}\r\n"));
     server.run("INCR b");
@@ -124,9 +124,8 @@ fn slow_connecting_uses_up_the_wait_only_after_the_connection_timeout() {
 #[test]
 fn a_half_closed_client_keeps_a_write_that_is_sent_back_behind_long_replies() {
     let mut server = Server { has_hung_up: true, ..Server::after(&["GET a", "INCR b"]) };
-    let reply = format!("+{}\r\n", "x".repeat(crate::server::forwarding::output_copies::SHORT_BATCH_BYTES));
-    server.report(BatchOutcome::Replies(vec![reply.into()]));
-    server.report(redirected());
+    server.report(replies(&["+long\r\n"]));
+    server.report(BatchOutcome::CutShort);
     assert_eq!((server.sent(), server.reason), (vec![2, 1], None));
     server.report(redirected());
     assert_eq!(server.reason, Some(Disconnect::HungUp), "the leader has another reason now");

@@ -1,16 +1,16 @@
-//! The invariants, on a server with one client that records what it is told.
+//! The invariants, on a server that records what it is told.
 
 mod giving_up;
 mod receipts;
+mod sharing;
 
+use super::command::encode;
 use super::*;
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::receipts::SharedReceipts;
 use crate::model::bridge::ToLinks;
 use crate::model::status::{MemberStatus, State, Status};
-use crate::server::commands::Known;
 use crate::server::dispatch::Admits;
-use crate::server::forwarding::sender::pipeline::encode;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +25,18 @@ struct Server {
     leader: Option<u64>,
     admits: Admits,
     database: i32,
-    /// A placeholder is an index of this.
-    output: Vec<Vec<u8>>,
+    /// The client whose command runs.
+    caller: u64,
+    /// The pieces of all clients' output. A placeholder is an index of this.
+    output: Vec<(u64, Vec<u8>)>,
     batches: Vec<Forward>,
     /// The connections that were closed.
     ended: Vec<u64>,
     is_cut_off: bool,
     is_busy: bool,
+    is_queuing: bool,
+    /// A flush writes nothing.
+    is_clogged: bool,
     is_removed: bool,
     tracks: bool,
     has_sentinel_clients: bool,
@@ -39,10 +44,11 @@ struct Server {
     /// The last barrier that was asked for, and the last that was passed.
     barriers: (u64, u64),
     receipts: SharedReceipts,
-    copies: Copies,
+    copies: OutputCopies,
     gives_receipts: bool,
     /// The connections that were given up for a later term.
     abandoned: Vec<u64>,
+    resumed: Vec<u64>,
     reason: Option<Disconnect>,
     /// As a leader: the end of its stream, the replies that it has not written, and the receipts that it has logged.
     offset: u64,
@@ -96,6 +102,7 @@ impl Host<Server> for Server {
         matches!(fact, IsMember | Proxies | ShowsSenders | KnowsSenders | CanWait | IsConnected(_))
             || fact == Fact::HasReplies(CLIENT) && !self.unwritten.is_empty()
             || fact == Fact::IsBusy && self.is_busy
+            || fact == Fact::IsQueuing(CLIENT) && self.is_queuing
             || fact == Fact::IsRemoved && self.is_removed
             || fact == Fact::HasSentinelClients && self.has_sentinel_clients
             || fact == Fact::HasHungUp(CLIENT) && self.has_hung_up
@@ -107,17 +114,19 @@ impl Host<Server> for Server {
             Effect::TellRaft(ToLinks::Forward(batch)) => self.batches.push(batch),
             Effect::TellRaft(ToLinks::EndForward { client }) => self.ended.push(client),
             Effect::TellRaft(ToLinks::Abandon { client }) => self.abandoned.push(client),
+            Effect::TellRaft(ToLinks::Resume { client }) => self.resumed.push(client),
             Effect::Explain(_, reason) => self.reason = Some(reason),
             Effect::Log(word) => self.logged.push(String::from_utf8_lossy(word).replace("\r\n", ";")),
-            Effect::Flush(_) => {
+            Effect::Flush(_) if !self.is_clogged => {
                 let bytes = std::mem::take(&mut self.unwritten);
-                let copy = self.copies.of(SOCKET).expect("only copied output is written early");
-                self.copies.add(SOCKET, copy, [&bytes[..]].into_iter(), bytes.len());
+                if let Some(copy) = self.copies.of(SOCKET) {
+                    self.copies.add(SOCKET, copy, [&bytes[..]].into_iter(), bytes.len());
+                }
             }
-            Effect::Fill(index, reply) => self.output[index].extend_from_slice(reply),
-            Effect::Append(_, reply) => self.output.push(reply.to_vec()),
-            Effect::Track(_, key) => self.output.push([b"track ", key, b";"].concat()),
-            Effect::Invalidate(_, key) => self.output.push([b"drop ", key, b";"].concat()),
+            Effect::Fill(index, reply) => self.output[index].1.extend_from_slice(reply),
+            Effect::Append(id, reply) => self.output.push((id, reply.to_vec())),
+            Effect::Track(id, key) => self.output.push((id, [b"track ", key, b";"].concat())),
+            Effect::Invalidate(id, key) => self.output.push((id, [b"drop ", key, b";"].concat())),
             Effect::CutOff(_) | Effect::DisconnectLater(_) => self.is_cut_off = true,
             _ => {}
         }
@@ -127,7 +136,7 @@ impl Host<Server> for Server {
         &self.receipts
     }
 
-    fn copies(&self) -> &Copies {
+    fn copies(&self) -> &OutputCopies {
         &self.copies
     }
 
@@ -140,8 +149,8 @@ impl Host<Server> for Server {
         Some(Description { forwarded_session: self.forwarded_session(), queued, is_dirty })
     }
 
-    fn reserve(&mut self, _: u64) -> usize {
-        self.output.push(Vec::new());
+    fn reserve(&mut self, id: u64) -> usize {
+        self.output.push((id, Vec::new()));
         self.output.len() - 1
     }
 
@@ -213,20 +222,24 @@ impl Server {
             leader: Some(2),
             admits: Admits::Nothing,
             database: 0,
+            caller: CLIENT,
             output: Vec::new(),
             batches: Vec::new(),
             ended: Vec::new(),
             is_cut_off: false,
             is_busy: false,
+            is_queuing: false,
+            is_clogged: false,
             is_removed: false,
             tracks: false,
             has_sentinel_clients: false,
             has_hung_up: false,
             barriers: (0, 0),
             receipts: SharedReceipts::default(),
-            copies: Copies::default(),
+            copies: OutputCopies::default(),
             gives_receipts: true,
             abandoned: Vec::new(),
+            resumed: Vec::new(),
             reason: None,
             offset: 100,
             unwritten: Vec::new(),
@@ -242,35 +255,32 @@ impl Server {
     fn run(&mut self, line: &str) -> Option<Route> {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let class = class_of(words[0]);
-        let forwarding = self.forwarding.clone();
-        if !forwarding
-            .follower
-            .continues_burst(&Known { class, is_plain: words[0] == b"INCR", ..Known::UNKNOWN }, || {
-                Some(CLIENT)
-            })
-        {
-            let word = forwarding.claim(self, || Some(CLIENT), words[0], || None, class);
+        let is_script = words[0].starts_with(b"EVAL");
+        let known = Known { class, is_script, is_plain: words[0] == b"INCR", ..Known::UNKNOWN };
+        let (forwarding, client) = (self.forwarding.clone(), self.caller);
+        let word = |index: usize| words.get(index).copied();
+        if !forwarding.continues_burst(&known, || Some(client)) {
+            let word = forwarding.claim(self, || Some(client), words[0], word, class);
             if word.is_none() && (class == Class::Local || self.admits.is_open()) {
                 return None;
             }
         }
-        if forwarding.follower.accept_in_burst(|| CLIENT, words.iter().copied(), |()| true) {
+        if forwarding.accept_in_burst(|| client, words.iter().copied(), |()| true) {
             return Some(Route::Taken);
         }
-        let word = |index: usize| words.get(index).copied();
-        forwarding.run(self, Call { client: CLIENT, class, word: &word, is_fresh: true }, || false)
+        forwarding.run(self, Call { client, known: &known, word: &word, is_fresh: true }, || false)
     }
 
     /// Ends a turn after `time`.
     fn pass(&mut self, time: Duration) {
         self.now += time;
-        self.forwarding.clone().follower.end_turn(self);
+        self.forwarding.clone().sender().end_turn(self);
     }
 
     /// Reports on the last batch, and lets a pause pass.
     fn report(&mut self, outcome: BatchOutcome) {
         let Forward { client, number, .. } = *self.batches.last().unwrap();
-        self.forwarding.clone().follower.answered(self, Forwarded { client, number, outcome });
+        self.forwarding.clone().sender().answered(self, Forwarded { client, number, outcome });
         self.pass(WAIT / 10);
     }
 
@@ -279,16 +289,21 @@ impl Server {
     }
 
     fn output(&self) -> String {
-        String::from_utf8(self.output.concat()).unwrap()
+        self.output_of(CLIENT)
+    }
+
+    fn output_of(&self, client: u64) -> String {
+        let pieces = self.output.iter().filter(|(id, _)| *id == client);
+        pieces.map(|(_, piece)| String::from_utf8_lossy(piece)).collect()
     }
 }
 
 fn class_of(name: &[u8]) -> Class {
     match name {
         b"MULTI" | b"WATCH" => Class::Transaction,
-        b"SELECT" | b"EXEC" => Class::Local,
+        b"SELECT" | b"EXEC" | b"DISCARD" => Class::Local,
         b"PUBLISH" => Class::Publish,
-        b"GET" => Class::Read,
+        b"GET" | b"EVAL_RO" => Class::Read,
         b"XREAD" => Class::Blocking { write: false },
         b"BRPOP" => Class::Blocking { write: true },
         _ => Class::Write,
@@ -366,7 +381,7 @@ fn a_command_follows_the_earlier_ones_although_this_node_leads_by_now() {
 #[test]
 fn a_node_that_leads_again_executes_nothing_after_a_command_that_it_has_redirected() {
     let mut server = Server::after(&[]);
-    server.forwarding.nodes.greet(CLIENT, "nonce", true);
+    server.forwarding.nodes.greet(CLIENT, "nonce", Service::Pipeline);
     for admits in [Admits::NothingNow, Admits::All] {
         server.admits = admits;
         assert_eq!(server.run("INCR a"), Some(Route::Refused("MOVED 0 host:2 nonce".into())));
@@ -390,8 +405,8 @@ fn a_transaction_does_not_continue_without_a_command_that_a_slow_script_has_kept
         server.is_busy = true;
         let forwarding = server.forwarding.clone();
         match is_seen {
-            true => drop(forwarding.claim(&mut server, || Some(CLIENT), b"INCR", || None, Class::Write)),
-            false => forwarding.follower.came_while_busy(&mut server, CLIENT),
+            true => drop(forwarding.claim(&mut server, || Some(CLIENT), b"INCR", |_| None, Class::Write)),
+            false => forwarding.sender().came_while_busy(&mut server, CLIENT),
         }
         assert_eq!(server.is_cut_off, line == "MULTI");
     }
@@ -411,12 +426,12 @@ fn a_burst_ends_where_the_database_may_change() {
 #[test]
 fn a_shutdown_withholds_new_commands_until_it_is_aborted() {
     let mut server = Server::after(&["INCR a"]);
-    let follower = &server.forwarding.clone().follower;
-    assert!(!follower.drain(&mut server, false));
+    let forwarding = server.forwarding.clone();
+    assert!(!forwarding.sender().drain(&mut server, false));
     server.run("INCR b");
     server.report(replies(&[":1\r\n"]));
-    assert_eq!((follower.drain(&mut server, false), server.sent()), (true, vec![1]));
-    follower.resume();
+    assert_eq!((forwarding.sender().drain(&mut server, false), server.sent()), (true, vec![1]));
+    forwarding.sender().resume();
     server.pass(Duration::ZERO);
     assert_eq!(server.sent(), [1, 1]);
 }
@@ -504,7 +519,7 @@ fn a_script_is_given_to_each_new_leader_before_a_command_names_it() {
 }
 
 #[test]
-fn a_leader_that_runs_no_errands_gets_the_command_all_the_same() {
+fn a_leader_that_settles_no_scripts_gets_the_command_all_the_same() {
     for outcome in [BatchOutcome::Declined, replies(&["-ERR wrong number of arguments\r\n"])] {
         let mut server = Server::after(&[&format!("EVALSHA {HASH} 0")]);
         assert_eq!(server.batches[0].commands, [encode(&[b"RAFT.FORWARD", b"FETCH", HASH.as_bytes()])]);
@@ -519,12 +534,12 @@ fn a_former_leader_lets_sentinel_clients_leave_before_it_forwards() {
     for (has_sentinel_clients, hangs_up) in [(false, false), (true, false), (true, true)] {
         let mut server = Server { has_sentinel_clients, ..Server::after(&[]) };
         server.forwarding.clone().begin_leading(&mut server);
-        server.forwarding.clone().follower.leader_changed(&mut server);
+        server.forwarding.clone().sender().leader_changed(&mut server);
         server.run("INCR a");
-        server.pass(crate::server::forwarding::sender::sentinel_pause::SWITCH_TIME / 2);
+        server.pass(sender::sentinel_pause::PAUSE_TIME / 2);
         assert_eq!(server.sent().is_empty(), has_sentinel_clients);
         server.has_hung_up = hangs_up;
-        server.pass(crate::server::forwarding::sender::sentinel_pause::SWITCH_TIME / 2);
+        server.pass(sender::sentinel_pause::PAUSE_TIME / 2);
         assert_eq!((server.sent().is_empty(), server.is_cut_off), (hangs_up, hangs_up));
     }
 }

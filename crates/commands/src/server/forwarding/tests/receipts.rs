@@ -3,7 +3,7 @@
 use super::*;
 use crate::model::receipts::{BatchName, Logged, Receipt, Tag};
 use crate::server::commands::Step;
-use crate::server::forwarding::sender::pipeline::words_of;
+use crate::server::forwarding::command::words_of;
 use crate::server::{clients, gate};
 
 pub(super) fn in_doubt() -> BatchOutcome {
@@ -17,7 +17,7 @@ fn note(word: &'static str) -> BatchOutcome {
 /// The node that forwards.
 impl Server {
     pub(super) fn learn(&mut self, logged: Vec<Logged>) {
-        self.forwarding.clone().follower.logged(self, logged);
+        self.forwarding.clone().sender().logged(self, logged);
         self.pass(Duration::ZERO);
     }
 
@@ -28,14 +28,7 @@ impl Server {
     /// A receipt for the first batch.
     pub(super) fn receipt(&self, begun: usize, offset: usize, output: &'static str) -> Logged {
         let number = self.first_name().number;
-        Logged::Receipt(Receipt {
-            client: CLIENT,
-            number,
-            begun,
-            offset,
-            output: output.into(),
-            is_last: false,
-        })
+        Logged::Receipt(Receipt { client: 1, number, begun, offset, output: output.into(), is_last: false })
     }
 
     /// The leader dies with the first batch. Node 3 leads next, with this in the log.
@@ -47,7 +40,7 @@ impl Server {
         self.learn(vec![Logged::Term(3)]);
     }
 
-    fn last_batch(&self) -> Vec<String> {
+    pub(super) fn last_batch(&self) -> Vec<String> {
         let commands = self.batches.last().unwrap().commands.iter();
         commands.map(|command| String::from_utf8(words_of(command).join(&b' ')).unwrap()).collect()
     }
@@ -87,7 +80,7 @@ fn a_wait_from_before_the_last_upgrade_is_recalled_and_sent_again_with_a_tag() {
     assert_eq!(server.last_batch(), ["RAFT.FORWARD RECALL"]);
     let Forward { client, number, .. } = server.batches[0];
     let report = Forwarded { client, number, outcome: redirected() };
-    server.forwarding.clone().follower.answered(&mut server, report);
+    server.forwarding.clone().sender().answered(&mut server, report);
     server.report(replies(&["+OK\r\n"]));
     (0..3).for_each(|_| server.pass(WAIT));
     assert_eq!(server.last_batch(), ["BRPOP jobs 0"]);
@@ -116,7 +109,7 @@ fn a_receipt_of_a_cloned_gateway_answers_nothing() {
         });
         let number = clone.batches[0].tag.unwrap().on(nonce.as_bytes()).name.number;
         let output = "+theirs\r\n".into();
-        let foreign = Receipt { client: CLIENT, number, begun: 1, output, ..Receipt::default() };
+        let foreign = Receipt { client: 1, number, begun: 1, output, ..Receipt::default() };
         server.fail_over(vec![Logged::Receipt(foreign), server.receipt(1, 0, "+ours\r\n")]);
         assert_eq!(server.output(), "+ours\r\n", "{nonce}");
     }
@@ -157,12 +150,12 @@ fn a_read_is_sent_again_at_once_but_not_for_ever() {
 fn a_leader_that_stays_must_close_the_connection_first() {
     let mut server = Server::after(&["INCR a"]);
     server.report(in_doubt());
-    let closing = [format!("RAFT.FORWARD CLOSE nonce 0.7.{:x}", server.first_name().number)];
+    let closing = [format!("RAFT.FORWARD CLOSE nonce 0.1.{:x}", server.first_name().number)];
     assert_eq!(server.last_batch(), closing);
     server.report(replies(&["+OK\r\n"]));
     assert_eq!(server.last_batch(), closing, "only the log counts");
     server.learn(vec![Logged::Receipt(Receipt {
-        client: CLIENT,
+        client: 1,
         number: server.first_name().number,
         is_last: true,
         ..Receipt::default()
@@ -269,7 +262,7 @@ fn the_transaction_of_a_leaders_own_client_goes_on_at_the_next_leader() {
         for line in ["WATCH a", "GET a", "MULTI", "INCR a"] {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let known = Known { class: class_of(words[0]), step: Step::of(words[0]), ..Known::UNKNOWN };
-            forwarding.own.note((CLIENT, &record), &known, words.into_iter(), Some(40));
+            forwarding.local.note((CLIENT, &record), &known, words.into_iter(), Some(40));
             record.runs(known.step);
         }
         forwarding.adopt_transactions(&mut server);
@@ -281,32 +274,41 @@ fn the_transaction_of_a_leaders_own_client_goes_on_at_the_next_leader() {
     }
 }
 
-const NAME: BatchName = BatchName { origin: 1, client: 2, number: 3 };
+pub(super) const NAME: BatchName = BatchName { origin: 1, client: 2, number: 3 };
 
 /// The node that executes.
 impl Server {
     /// The leader of term 5, to which a batch for `term` comes.
-    fn leading(term: u64, writes: usize) -> Server {
-        let server = Server { admits: Admits::All, ..Server::after(&[]) };
-        let (nodes, tag) = (&server.forwarding.nodes, Tag { name: NAME, term, writes }.encode());
-        server.receipts.begin_leading(5);
-        nodes.greet(CLIENT, "nonce", true);
-        nodes.admit(CLIENT, Default::default(), false);
-        assert!(nodes.take_tag(&server, gate::Client { id: CLIENT, socket: SOCKET }, &tag));
+    pub(super) fn leading(term: u64, writes: usize) -> Server {
+        let mut server = Server::greeted(Service::Pipeline);
+        server.take_tag(Tag { name: NAME, term, writes, is_shared: false });
         server
     }
 
+    pub(super) fn greeted(service: Service) -> Server {
+        let server = Server { admits: Admits::All, ..Server::after(&[]) };
+        server.receipts.begin_leading(5);
+        server.forwarding.nodes.greet(CLIENT, "nonce", service);
+        server.forwarding.nodes.admit(CLIENT, Default::default(), false);
+        server
+    }
+
+    pub(super) fn take_tag(&mut self, tag: Tag) {
+        let client = gate::Client { id: CLIENT, socket: SOCKET };
+        assert!(self.forwarding.clone().nodes.take_tag(self, client, &tag.encode()));
+    }
+
     /// The command adds so many bytes to the stream, and has this reply. Returns whether the server may run it.
-    fn execute(&mut self, name: &str, effects: u64, reply: &str) -> bool {
+    pub(super) fn execute(&mut self, name: &str, effects: u64, reply: &str) -> bool {
         let (forwarding, name) = (self.forwarding.clone(), name.as_bytes());
-        forwarding.claim(self, || Some(CLIENT), name, || None, class_of(name));
+        forwarding.claim(self, || Some(CLIENT), name, |_| None, class_of(name));
         self.offset += effects;
         self.unwritten.extend_from_slice(reply.as_bytes());
         !forwarding.nodes.is_fenced(CLIENT)
     }
 
     /// Ends a turn, and returns its records.
-    fn end_turn(&mut self) -> String {
+    pub(super) fn end_turn(&mut self) -> String {
         self.forwarding.clone().nodes.end_turn(self);
         std::mem::take(&mut self.logged).concat().replace("raft receipts ", "")
     }
@@ -373,11 +375,7 @@ fn replies_that_a_broken_connection_has_left_unwritten_are_logged() {
 fn a_write_behind_long_replies_is_sent_back() {
     for name in ["INCR", "MULTI", "PUBLISH"] {
         let mut server = Server::leading(5, 4);
-        assert!(server.execute(
-            "GET",
-            0,
-            &"x".repeat(crate::server::forwarding::output_copies::LONG_BATCH_BYTES)
-        ));
+        assert!(server.execute("GET", 0, &"x".repeat(leader::LONG_BATCH_BYTES)));
         assert!(server.execute("GET", 0, "") && !server.execute(name, 0, ""));
     }
 }

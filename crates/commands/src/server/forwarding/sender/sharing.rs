@@ -1,0 +1,97 @@
+//! Which commands may share a batch and a connection with those of other clients.
+//!
+//! A server spends most of its time in one `read` and one `write` for each command. A shared batch costs the leader these
+//! two calls, one tag and one receipt, however many clients it has.
+//!
+//! * P20 A shared batch has commands of one user, database and protocol, and none that leaves state on the connection or
+//!   waits at the leader for a cause of its own.
+//! * P21 What one client's command causes, such as a blame or a missing receipt, ends only that client's part of the batch.
+//! * P22 No client waits for another client to read its replies.
+
+use super::transaction::Verb;
+use crate::server::commands::{Class, Known};
+use rustc_hash::FxHashMap;
+use std::time::Duration;
+
+/// A batch takes no further client once it has so many commands. It is sent at once, and the leader works meanwhile.
+pub const FULL_BATCH_COMMANDS: usize = 256;
+/// Longer commands of one client would delay the others. They may also exceed a limit of the leader, which then closes the
+/// connection.
+const MAX_PART_BYTES: usize = 64 << 10;
+/// A client's replies in one batch are long from this size on. The leader cuts a batch with writes at the smaller size.
+const LONG_WRITE_REPLIES_BYTES: usize = 32 << 10;
+const LONG_READ_REPLIES_BYTES: usize = 256 << 10;
+/// A client that has had long replies shares nothing for this long.
+const EXCLUSIVE_FOR: Duration = Duration::from_secs(1);
+/// A command gets a connection of its own after so many lost connections at one leader, or so many cuts that other clients
+/// have caused. The cause may lie in any command of its batches.
+pub const MAX_SHARED_LOSSES: u32 = 2;
+pub const MAX_SHARED_CUTS: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Plain,
+    Script,
+    /// The command needs a connection of its own.
+    Exclusive,
+}
+
+impl Kind {
+    /// A command of another module may block its connection. `DISCARD` leaves its transaction open if the leader refuses
+    /// it, which `EXEC` never does.
+    pub fn of(known: &Known, verb: Verb) -> Kind {
+        let is_known = !known.is_foreign && known.class != Class::Unknown;
+        let is_data = matches!(known.class, Class::Read | Class::Write | Class::Blocking { .. });
+        match verb {
+            Verb::Other if is_known && known.is_script => Kind::Script,
+            Verb::Other if is_known && is_data => Kind::Plain,
+            Verb::Multi | Verb::Exec | Verb::Publish if is_known => Kind::Plain,
+            _ => Kind::Exclusive,
+        }
+    }
+}
+
+/// The commands of one lane share connections. Replies leave a connection in order, so reads must not stand behind writes,
+/// which wait for a sync or a `CLIENT PAUSE`. Behind a slow script a command would wait, where it should get `-BUSY`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Lane {
+    pub writes: bool,
+    pub has_scripts: bool,
+}
+
+/// The lane of a client's next commands, each given by its kind, whether it may write, and its length.
+pub fn lane(commands: impl Iterator<Item = (Kind, bool, usize)>) -> Option<Lane> {
+    let (mut lane, mut bytes) = (Lane::default(), 0);
+    for (kind, may_write, length) in commands {
+        bytes += length;
+        if kind == Kind::Exclusive || bytes > MAX_PART_BYTES {
+            return None;
+        }
+        lane.writes |= may_write;
+        lane.has_scripts |= kind == Kind::Script;
+    }
+    Some(lane)
+}
+
+/// Whether so many bytes of replies for one client hold the others up. `writes`: their batch has a write.
+pub fn are_long(reply_bytes: usize, writes: bool) -> bool {
+    reply_bytes >= if writes { LONG_WRITE_REPLIES_BYTES } else { LONG_READ_REPLIES_BYTES }
+}
+
+/// The clients that have had long replies, each with the time from which it shares again.
+#[derive(Default)]
+pub struct LongReaders(FxHashMap<u64, Duration>);
+
+impl LongReaders {
+    pub fn add(&mut self, client: u64, now: Duration) {
+        self.0.insert(client, now + EXCLUSIVE_FOR);
+    }
+
+    pub fn has(&self, client: u64, now: Duration) -> bool {
+        self.0.get(&client).is_some_and(|until| now < *until)
+    }
+
+    pub fn forget(&mut self, client: u64) {
+        self.0.remove(&client);
+    }
+}

@@ -1,0 +1,203 @@
+//! Clients of a gateway share batches and connections, and none of them can harm another.
+
+use crate::gateway::{forwarding, ready, setup};
+use cluster::{encode, seconds, serial, wait_for, Cluster, Connection, Options, Server, PATIENCE};
+use redisraft::log::Reader;
+use redisraft::model::errors::STOPPED_LEADER;
+use std::ops::ControlFlow;
+
+fn start(size: usize, server_arguments: &str) -> (Cluster, Server) {
+    let cluster = forwarding(Options {
+        size,
+        module_arguments: vec!["election-timeout=2000".into()],
+        server_arguments: Some(server_arguments.into()),
+        ..Options::default()
+    });
+    let gateway = ready(setup(&cluster.ports()));
+    (cluster, gateway)
+}
+
+/// A client whose login the gateway has confirmed.
+fn connect(gateway: &Server) -> Connection {
+    let mut client = gateway.connect();
+    client.set_timeout(PATIENCE).unwrap();
+    assert_eq!(client.run("EXISTS nothing").integer(), 0);
+    client
+}
+
+fn pipeline(lines: &str) -> Vec<u8> {
+    lines.split("; ").flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>())).collect()
+}
+
+/// Each client sends its commands while the gateway stands still, so that the gateway finds them all in one turn.
+fn send_together(gateway: &mut Server, clients: &mut [Connection], commands: impl Fn(usize) -> Vec<u8>) {
+    gateway.pause();
+    clients.iter_mut().enumerate().for_each(|(at, client)| client.send_raw(&commands(at)).unwrap());
+    gateway.resume();
+}
+
+fn replies(client: &mut Connection, count: usize) -> String {
+    (0..count).map(|_| client.receive().unwrap().text()).collect::<Vec<_>>().join("; ")
+}
+
+fn statistic(cluster: &Cluster, name: &str) -> i64 {
+    cluster::parse_info(&cluster.connect(0).run("INFO everything").text())[name].parse().unwrap()
+}
+
+fn logged_bytes(cluster: &Cluster) -> usize {
+    let mut bytes = 0;
+    let scan = Reader::open(&cluster.log_directory(0)).unwrap().scan(&mut |read| {
+        bytes += read.record.payload.len();
+        ControlFlow::Continue(())
+    });
+    scan.map(|_| bytes).unwrap()
+}
+
+#[test]
+fn hundreds_of_busy_clients_need_few_connections_and_each_gets_its_own_replies() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = start(1, "--maxclients 1000");
+    let mut clients: Vec<_> = (0..600).map(|_| gateway.connect()).collect();
+    for round in 1..=3 {
+        let lines = |at: usize| match at % 3 {
+            0 => (format!("INCRBY {at} {at}"), (round * at).to_string()),
+            1 => (format!("MULTI; INCR {at}; EXEC; GET {at}"), format!("OK; QUEUED; {round}; {round}")),
+            _ => (format!("BITPOS none:{at} 0; STRLEN none"), "0; 0".into()),
+        };
+        (0..clients.len()).for_each(|at| clients[at].send_raw(&pipeline(&lines(at).0)).unwrap());
+        for (at, client) in clients.iter_mut().enumerate() {
+            let expected = lines(at).1;
+            assert_eq!(replies(client, expected.split("; ").count()), expected, "client {at}");
+        }
+    }
+    // The gateway also taps this single node, and confirms logins there.
+    let connections = statistic(&cluster, "connected_clients");
+    assert!(connections <= 12, "{}", cluster.connect(0).run("CLIENT LIST").text());
+}
+
+#[test]
+fn long_reply_before_a_write_stays_out_of_the_log() {
+    let _serial = serial(seconds(120));
+    let (cluster, gateway) = start(1, "--maxclients 100");
+    let (value, mut client) = ("v".repeat(100_000), connect(&gateway));
+    assert!(cluster.connect(0).call(&["SET", "long", &value]).unwrap().is_ok());
+    // The second pipeline has a connection of its own.
+    for _ in 0..2 {
+        let before = logged_bytes(&cluster);
+        client.send_raw(&pipeline("GET long; EXPIRE long 1000")).unwrap();
+        assert!(replies(&mut client, 2) == format!("{value}; 1"));
+        let logged = logged_bytes(&cluster) - before;
+        println!("{logged} bytes were logged");
+        assert!((1..500).contains(&logged), "{logged}");
+    }
+}
+
+#[test]
+fn no_state_passes_to_the_next_client() {
+    let _serial = serial(seconds(120));
+    let (_cluster, mut gateway) = start(1, "--maxclients 100");
+    let cases = [
+        ("EVAL redis.call('SELECT',5)return(redis.call('INCR','n')) 0", "1"),
+        ("EVAL return(redis.call('EXISTS','n')) 0", "0"),
+        ("SELECT 5; INCR m; RESET; EXISTS m", "OK; 1; RESET; 0"),
+        ("CLIENT REPLY SKIP; INCR skipped; INCR skipped", "2"),
+        ("MULTI; INCR spoiled; NOSUCHCOMMAND; EXEC; EXISTS spoiled", "OK; QUEUED; ERR; EXECABORT; 0"),
+        ("MULTI; INCR discarded; DISCARD; INCR discarded", "OK; QUEUED; OK; 1"),
+        ("EVALSHA 0123456789012345678901234567890123456789 0", "NOSCRIPT"),
+        ("LPUSH list a; INCR list; LLEN list", "1; WRONGTYPE; 1"),
+        ("INCR m", "1"),
+    ];
+    let mut clients = cases.map(|_| connect(&gateway));
+    send_together(&mut gateway, &mut clients, |at| pipeline(cases[at].0));
+    for (client, (lines, expected)) in clients.iter_mut().zip(cases) {
+        for word in expected.split("; ") {
+            assert_eq!(replies(client, 1).split(' ').next(), Some(word), "{lines}");
+        }
+    }
+    clients[0].send(&["HELLO", "3"]).unwrap();
+    clients[0].receive().unwrap();
+    send_together(&mut gateway, &mut clients[..2], |_| pipeline("GET none"));
+    let nils = [0, 1].map(|at| clients[at].receive_raw().unwrap().1);
+    assert_eq!(nils, [&b"_\r\n"[..], b"$-1\r\n"]);
+}
+
+#[test]
+fn client_that_does_not_read_breaks_the_protocol_or_is_killed_harms_nobody() {
+    let _serial = serial(seconds(180));
+    let (cluster, mut gateway) = start(1, "--maxclients 100");
+    assert!(cluster.connect(0).call(&["SET", "long", &"v".repeat(3_000_000)]).unwrap().is_ok());
+    let long_reads = pipeline("GET long").repeat(10);
+    let troubles = [
+        long_reads.clone(),
+        [pipeline("INCR own"), long_reads].concat(),
+        [pipeline("INCR own"), b"*1\r\n$x\r\n".to_vec()].concat(),
+        pipeline("INCR own; CLIENT KILL SKIPME no ID {id}"),
+    ];
+    let mut others = [(); 4].map(|()| connect(&gateway));
+    for (round, trouble) in (1..).zip(troubles) {
+        let mut culprit = connect(&gateway);
+        let id = culprit.run("CLIENT ID").text();
+        let trouble =
+            String::from_utf8(trouble).unwrap().replace("$4\r\n{id}", &format!("${}\r\n{id}", id.len()));
+        gateway.pause();
+        culprit.send_raw(trouble.as_bytes()).unwrap();
+        let lines = |at: usize| if at < 2 { format!("INCR {at}") } else { "STRLEN long".into() };
+        others.iter_mut().enumerate().for_each(|(at, other)| other.send_raw(&pipeline(&lines(at))).unwrap());
+        gateway.resume();
+        assert_eq!(
+            others.each_mut().map(|it| it.receive().unwrap().integer()),
+            [round, round, 3_000_000, 3_000_000]
+        );
+    }
+}
+
+#[test]
+fn output_limit_of_the_leader_closes_only_the_client_that_exceeds_it() {
+    let _serial = serial(seconds(180));
+    let (cluster, mut gateway) = start(1, "--client-output-buffer-limit normal 1mb 0 0");
+    let mut fill = vec!["RPUSH".to_string(), "long".into()];
+    fill.extend((0..300).map(|_| "v".repeat(10_000)));
+    assert_eq!(cluster.connect(0).call(&fill).unwrap().integer(), 300);
+    let mut clients = [(); 3].map(|()| connect(&gateway));
+    send_together(&mut gateway, &mut clients, |at| {
+        pipeline(if at == 1 { "LRANGE long 0 -1" } else { "LLEN long" })
+    });
+    assert_eq!([0, 2].map(|at| clients[at].receive().unwrap().integer()), [300, 300]);
+    assert!(clients[1].receive().is_err());
+}
+
+#[test]
+fn busy_and_pause_meet_the_commands_that_they_would_have_met() {
+    let _serial = serial(seconds(120));
+    let (cluster, mut gateway) = start(1, "--busy-reply-threshold 20");
+    let (mut clients, mut operator) = ([(); 3].map(|()| connect(&gateway)), cluster.connect(0));
+    assert!(operator.run("CONFIG SET raft.main-stall-limit 0").is_ok());
+    assert!(operator.run("CLIENT PAUSE 600000 WRITE").is_ok());
+    send_together(&mut gateway, &mut clients, |at| {
+        pipeline(["INCR n", "EXISTS n", "EVAL_RO return(7) 0"][at])
+    });
+    assert_eq!([1, 2].map(|at| clients[at].receive().unwrap().integer()), [0, 7]);
+    assert!(operator.run("CLIENT UNPAUSE").is_ok());
+    assert_eq!(clients[0].receive().unwrap().integer(), 1);
+
+    clients[0].send(&["EVAL", "while true do end", "0"]).unwrap();
+    wait_for("the script", PATIENCE, || operator.run("PING").is_error("BUSY"));
+    for line in ["GET n", "INCR n", "EVAL return(7) 0"] {
+        assert!(clients[1].run(line).is_error("BUSY"), "{line}");
+    }
+    assert!(clients[2].run("SCRIPT KILL").is_ok());
+    assert!(clients[0].receive().unwrap().text().contains("killed"));
+    assert_eq!(clients[1].run("INCR n").integer(), 2);
+}
+
+#[test]
+fn only_the_command_that_takes_the_leader_down_is_given_up() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, mut gateway) = start(3, "--busy-reply-threshold 100");
+    let (leader, mut clients) = (cluster.leader(), [(); 5].map(|()| connect(&gateway)));
+    assert!(cluster.connect(leader).run("CONFIG SET raft.main-stall-limit 1000").is_ok());
+    let script = |at: usize| format!("local n = redis.call('INCR', '{at}') while {at} == 2 do end return n");
+    send_together(&mut gateway, &mut clients, |at| encode(&["EVAL", &script(at), "0"]));
+    let answers = clients.each_mut().map(|client| replies(client, 1));
+    assert_eq!(answers, ["1", "1", STOPPED_LEADER, "1", "1"]);
+}
