@@ -115,8 +115,8 @@ pub fn form(call: &Call, protocol: u32) -> String {
         }
         // The bytes of the staged dumps.
         [b"RAFT.RESTORING", b"COMMIT", ..] => hide_number(at(&mut request, 2)),
-        // The second number is the server's memory.
-        [b"RAFT.RESTORING", b"FACTS"] => bytes(&mut reply)[8..16].fill(0),
+        // The second number is the server's memory, and the third that of its machine.
+        [b"RAFT.RESTORING", b"FACTS"] => bytes(&mut reply)[8..24].fill(0),
         _ => {}
     }
     format!("{tag}{} -> {}", show(&request), show(&reply))
