@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures three nodes across simulated distances and on loopback. The machine should have nothing else to do.
-#   scripts/bench-distance.sh            all parts but the last, in five minutes; rewrites their figures in docs/performance.md
+#   scripts/bench-distance.sh            all parts but the last two, in five minutes; rewrites their figures in docs/performance.md
 #   scripts/bench-distance.sh PART ..    prints these parts as Markdown:
 #     latency     SET and GET as multiples of their floors, beside etcd and Redis with WAITAOF (OTHERS=0: without them)
 #     bulk        closed loops of SETs, as shares of their bound
@@ -9,8 +9,9 @@
 #     loopback    throughput, CPU and memory beside plain servers, on the disk of TMPDIR
 #     failover    from kill -9 of the leader to the next write, with and without a lease
 #     forwarding  the leader's CPU for forwarded writes, and the pause of a follower's client at kill -9 of the leader
+#     gateways    the leader's CPU for clients that do not pipeline, through one gateway and ten, beside twemproxy
 # BESIDE="before=FILE .." measures other module files in the same run. REDIS_SERVER is redis-8.8 of scripts/servers.sh
-# unless it is set. STRETCH=100 suits a busy machine, and STRETCH=1 one with many cores. ROUNDS repeats the last three parts.
+# unless it is set. STRETCH=100 suits a busy machine, and STRETCH=1 one with many cores. ROUNDS repeats the last four parts.
 # REDISRAFT_SO names a module that is built already.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
@@ -26,6 +27,11 @@ if [[ " ${parts[*]} " == *" latency "* ]] && [ "${OTHERS:-1}" != 0 ] && ! comman
     export ETCD="$PWD/target/etcd/usr/bin/etcd"
     [ -x "$ETCD" ] || (mkdir -p target/etcd && cd target/etcd && apt-get download -qq etcd-server && dpkg -x etcd-server*.deb .)
 fi
+if [[ " ${parts[*]} " == *" gateways "* ]] && [ -z "${TWEMPROXY:-}" ]; then
+    install_packages libyaml-0-2
+    export TWEMPROXY="$PWD/target/twemproxy/usr/sbin/nutcracker"
+    [ -x "$TWEMPROXY" ] || (mkdir -p target/twemproxy && cd target/twemproxy && apt-get download -qq nutcracker && dpkg -x nutcracker*.deb .)
+fi
 export_release_module
 cargo build --release --quiet -p redisraft-bench
 bench="${CARGO_TARGET_DIR:-target}/release/bench"
@@ -34,7 +40,7 @@ ulimit -Sn "$(ulimit -Hn)"
 # Simulated disks are memory and a delay.
 measure() {
     case "$1" in
-    loopback | failover | forwarding) "$bench" "$1" ;;
+    loopback | failover | forwarding | gateways) "$bench" "$1" ;;
     *) TMPDIR=/dev/shm "$bench" "$1" ;;
     esac
 }

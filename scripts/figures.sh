@@ -2,16 +2,16 @@
 # Measures the figures of docs/performance.md and docs/performance-more.md again, and writes them there with their commit.
 # The machine should have nothing else to do. A part that fails leaves its figures as they are.
 #   scripts/figures.sh            all parts, in some hours
-#   scripts/figures.sh PART ..    distance forwarding large witness groups vanish import log
+#   scripts/figures.sh PART ..    distance forwarding gateways large witness groups vanish import log
 # `large` needs 19 GB of memory and 33 GB of disk, and `witness` 4 and 15 GB.
 # REDISRAFT_SO names a module that is built already, such as that of the release's tarball.
-# BESIDE="0.3.0=FILE" adds a column to `forwarding`; FILE is a release build of that module.
+# BESIDE="0.3.0=FILE" adds that module to `forwarding` and `gateways`; FILE is a release build of that module.
 # LARGE_LOG=target/release-logs/large.log takes the figures for 8 GB from that run, which must be of this code.
 set -euo pipefail
 shopt -s inherit_errexit
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
-all=(distance forwarding large witness groups vanish import log)
+all=(distance forwarding gateways large witness groups vanish import log)
 if [ "$#" -eq 0 ]; then
     status=0
     for part in "${all[@]}"; do scripts/figures.sh "$part" || { echo "FAILED: $part" >&2 && status=1; }; done
@@ -48,6 +48,10 @@ use_redis_8() {
 
 forwarding() {
     ROUNDS=9 scripts/bench-distance.sh forwarding
+}
+
+gateways() {
+    scripts/bench-distance.sh gateways
 }
 
 # side_by_side OUTPUT OUTPUT: the tables of two runs of scripts/large.sh as one, and the machine before each.

@@ -7,6 +7,7 @@ mod distance;
 mod failover;
 mod floor;
 mod forwarding;
+mod gateways;
 mod honesty;
 mod large;
 mod load;
@@ -22,11 +23,12 @@ mod systems;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const PARTS: [(&str, fn()); 10] = [
+const PARTS: [(&str, fn()); 11] = [
     ("floor", floor::measure),
     ("loopback", loopback::measure),
     ("failover", failover::measure),
     ("forwarding", forwarding::measure),
+    ("gateways", gateways::measure),
     ("latency", distance::latency),
     ("bulk", distance::bulk),
     ("snapshot", snapshot::measure),
