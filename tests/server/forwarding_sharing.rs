@@ -99,7 +99,7 @@ fn no_state_passes_to_the_next_client() {
     let cases = [
         ("EVAL redis.call('SELECT',5)return(redis.call('INCR','n')) 0", "1"),
         ("EVAL return(redis.call('EXISTS','n')) 0", "0"),
-        ("SELECT 5; INCR m; RESET; EXISTS m", "OK; 1; RESET; 0"),
+        ("SELECT 5; INCR m; INCR r; RESET; EXISTS r", "OK; 1; 1; RESET; 0"),
         ("CLIENT REPLY SKIP; INCR skipped; INCR skipped", "2"),
         ("MULTI; INCR spoiled; NOSUCHCOMMAND; EXEC; EXISTS spoiled", "OK; QUEUED; ERR; EXECABORT; 0"),
         ("MULTI; INCR discarded; DISCARD; INCR discarded", "OK; QUEUED; OK; 1"),

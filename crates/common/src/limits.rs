@@ -16,6 +16,8 @@ const _: () = assert!(MAX_ENTRY_BYTES + (1 << 16) <= MAX_FRAME_BYTES);
 /// The raft thread, which sends the heartbeats, works on no more than this many bytes in one stretch. A command or frame that is
 /// longer is taken, checked and passed on as it comes.
 pub const LONG_COMMAND_BYTES: usize = 256 << 10;
+/// While commands get receipts, an entry holds a whole turn of the server up to this many bytes.
+pub const WHOLE_TURN_BYTES: usize = 8 << 20;
 
 /// Most unauthenticated connections on the peer port.
 pub const MAX_UNAUTHENTICATED_LINKS: usize = 256;

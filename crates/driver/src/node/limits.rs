@@ -2,8 +2,6 @@
 
 /// An entry is cut at the first command boundary beyond this many bytes, so that large pipelines flow.
 pub const ENTRY_TARGET_BYTES: usize = 1 << 20;
-/// While commands get receipts, an entry holds a whole turn of the server up to this many bytes.
-pub const WHOLE_TURN_BYTES: usize = 8 << 20;
 /// Most bytes of effects that a leader holds in memory while its own disk lags behind a faster majority. Beyond that,
 /// clients wait for this disk too.
 pub const MAX_UNWRITTEN_BYTES: u64 = 64 << 20;

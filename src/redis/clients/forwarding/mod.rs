@@ -187,6 +187,7 @@ impl Host<Real> for Server<'_> {
                     timers::turn_again();
                 }
             }
+            Effect::TurnAgain => timers::turn_again(),
             Effect::GaveUp => signals::set_forwarding(false),
             Effect::WatchUser => state.watch_user(ctx),
             Effect::LearnSender(id) => sender::learn(id),

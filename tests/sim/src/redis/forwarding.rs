@@ -328,6 +328,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             }
             Effect::StartTimer(time) => server.proxy.timer_us = Some(turn.now_us + time.as_micros() as u64),
             Effect::Began => server.proxy.is_due = true,
+            Effect::TurnAgain => server.proxy.timer_us = Some(turn.now_us),
             Effect::WriteUpTo(..) | Effect::PauseReading(_) | Effect::ResumeReading(_) => {
                 unreachable!("all commands and replies are short")
             }

@@ -102,6 +102,8 @@ pub enum Effect<'a, H: Handles> {
     StartTimer(Duration),
     /// A command is to be sent: the turn must end, and a signal must wait for the reply.
     Began,
+    /// The server takes another turn without sleeping.
+    TurnAgain,
     /// A signal need not wait for replies any more.
     GaveUp,
     /// Calls `Sender::user_changed` when the calling client changes its user.

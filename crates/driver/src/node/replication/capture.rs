@@ -18,12 +18,12 @@
 
 use super::causes::{self, Causes};
 use super::moves::{self, HiddenSlots};
-use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES};
+use crate::limits::{LONG_COMMAND_BYTES, MAX_ENTRY_BYTES, WHOLE_TURN_BYTES};
 use crate::model::bridge::FINAL_SEQUENCE;
 use crate::model::receipts::{is_remark, split_remark};
 use crate::model::touched::is_message;
 use crate::model::touched::Words;
-use crate::node::limits::{ENTRY_TARGET_BYTES, WHOLE_TURN_BYTES};
+use crate::node::limits::ENTRY_TARGET_BYTES;
 use crate::resp::{self, CommandWalk};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, Range};

@@ -7,7 +7,7 @@ mod receipts;
 
 use super::command::{is_for_scripts, is_wrapped, may_write, stream_ids, Word};
 use super::host::{Effect, Fact, Handles, Host};
-use crate::limits::Secret;
+use crate::limits::{Secret, WHOLE_TURN_BYTES};
 use crate::link::{Aside, Culprit};
 use crate::model::receipts::{BatchName, Tag, Writer};
 use crate::server::commands::Class;
@@ -26,6 +26,9 @@ pub(super) const LONG_READ_BYTES: usize = 32 << 10;
 const ALL_BATCHES_BYTES: usize = 8 << 20;
 /// The reads of shared batches are cut off while their connection has so many bytes of unwritten replies.
 pub(super) const SHARED_BACKLOG_BYTES: usize = 4 << 20;
+/// A write is cut off when forwarded commands have had so many bytes of effects in this turn. A longer turn would be split
+/// into several entries, and a crash between these would leave effects without their receipts (P11).
+pub(super) const FULL_TURN_BYTES: u64 = WHOLE_TURN_BYTES as u64 * 7 / 8;
 
 const HANDSHAKE: [&[u8]; 2] = [b"raft.forward", b"hello"];
 /// The local commands that are forwarded, beside those about scripts.
@@ -105,6 +108,8 @@ pub struct Nodes {
     due: RefCell<Due>,
     /// The sum over all connections.
     logged_bytes: Cell<usize>,
+    /// The end of the stream before the first forwarded write of this turn.
+    turn_start: Cell<Option<u64>>,
 }
 
 impl Nodes {
@@ -207,11 +212,14 @@ impl Nodes {
         let Some(issuer) = &connection.issuer else { return true };
         let bytes = issuer.replied_bytes(host);
         let free = ALL_BATCHES_BYTES.saturating_sub(self.logged_bytes.get() - connection.logged_bytes);
+        let follows_long_reads = issuer.follows_read() && bytes >= connection.logged_bytes + LONG_READ_BYTES;
+        let offset = host.stream_offset();
+        let turn_start = self.turn_start.get().unwrap_or(offset);
+        self.turn_start.set(Some(turn_start));
         // A sender of release 0.4 pays for each cut with a new connection and a pause.
-        let follows_long_reads = connection.service == Service::Batches
-            && issuer.follows_read()
-            && bytes >= connection.logged_bytes + LONG_READ_BYTES;
-        let has_room = bytes < free.clamp(LONG_READ_BYTES, LONG_BATCH_BYTES) && !follows_long_reads;
+        let is_cheaper_later = connection.service == Service::Batches
+            && (follows_long_reads || offset >= turn_start + FULL_TURN_BYTES);
+        let has_room = bytes < free.clamp(LONG_READ_BYTES, LONG_BATCH_BYTES) && !is_cheaper_later;
         if has_room {
             self.set_logged_bytes(connection, bytes);
         }
@@ -228,6 +236,7 @@ impl Nodes {
             }
         }
         self.due.take();
+        self.turn_start.take();
     }
 
     fn list(&self, client: u64, connection: &mut Connection) {
@@ -329,6 +338,7 @@ impl Nodes {
 
     /// Logs the receipts of this turn. All its effects are in the stream, and the gate has yet to close its batch.
     pub fn end_turn<H: Handles>(&self, host: &mut impl Host<H>) {
+        self.turn_start.take();
         let (mut connections, mut due) = (self.connections.borrow_mut(), self.due.borrow_mut());
         if due.active.is_empty() && due.ended.is_empty() && due.closed.is_empty() || !host.admits().is_open()
         {

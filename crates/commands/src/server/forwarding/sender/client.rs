@@ -12,7 +12,7 @@ use crate::consensus::Term;
 use crate::link::ForwardedSession;
 use crate::model::errors::moved;
 use crate::server::commands::Class;
-use crate::server::forwarding::command::{encode, may_write, SPOILER};
+use crate::server::forwarding::command::{encode, may_write, Encoder, SPOILER};
 use crate::server::forwarding::host::{is_on, Call, Disconnect, Effect, Fact, Handles, Host};
 use bytes::Bytes;
 use std::collections::{HashSet, VecDeque};
@@ -173,7 +173,7 @@ impl<H: Handles> Client<H> {
     pub fn push(
         &mut self,
         host: &mut impl Host<H>,
-        scripts: &mut ScriptCache,
+        (scripts, encoder): (&mut ScriptCache, &mut Encoder),
         call: Call,
         is_withheld: bool,
     ) -> Result<Option<H::User>, String> {
@@ -199,7 +199,9 @@ impl<H: Handles> Client<H> {
         if may_block && host.blocks(&words) {
             verb = Verb::Block;
         }
-        let encoded = encode(&words);
+        let is_plain = matches!(class, Class::Read | Class::Write) && !self.pipeline.transaction.is_open();
+        // Any other command may be kept for long, and with it a whole block of the encoder.
+        let encoded = if is_plain { encoder.encode(words.iter().copied()) } else { encode(&words) };
         let is_full = self.pipeline.is_filled_by(encoded.len());
         let stops = is_withheld || self.is_parked() || is_full;
         let blocks = (stops || verb == Verb::Block) && call.is_fresh;
@@ -219,7 +221,6 @@ impl<H: Handles> Client<H> {
         if self.pipeline.unanswered() == 0 {
             self.restart_wait(host);
         }
-        let is_plain = matches!(class, Class::Read | Class::Write) && !self.pipeline.transaction.is_open();
         let begins_burst = is_plain && !stops && place.can_be_joined() && !host.is(Fact::Tracks(self.id));
         if aborts {
             let (encoded, forwarded_session, bookkeeping) =

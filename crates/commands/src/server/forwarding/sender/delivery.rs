@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// A command may be the reason why the leader closes its connection, as by the limit of its buffers.
 const MAX_LOSSES: u32 = 3;
+/// Shorter replies that end a pipeline are not worth a look at the client's backlog.
+const SHORT_REPLIES_BYTES: usize = 256;
 /// A command that other clients' replies have kept from the leader for longer counts as interrupted (P14). Its client may
 /// have timed out meanwhile. After a shorter wait, a client that has closed its end is taken to wait for the reply.
 const HARMLESS_DELAY: Duration = Duration::from_millis(20);
@@ -126,10 +128,14 @@ impl<H: Handles> Sender<H> {
             self.shutdown.note_unblocked(now);
         }
         replies.iter().try_for_each(|reply| client.pass_on(host, &mut self.scripts, reply))?;
-        if client.pipeline.unanswered() > 0 {
+        self.pacing.note_replies();
+        let (bytes, has_more) = (replies.iter().map(Bytes::len).sum(), client.pipeline.unanswered() > 0);
+        if has_more {
             client.restart_wait(host);
         }
-        self.measure_backlog(host, client.id, replies.iter().map(Bytes::len).sum(), now);
+        if has_more || bytes >= SHORT_REPLIES_BYTES {
+            self.measure_backlog(host, client.id, bytes, now);
+        }
         Ok(())
     }
 

@@ -28,6 +28,7 @@ mod connections;
 mod delivery;
 mod flow;
 mod outcome;
+mod pacing;
 mod pipeline;
 mod pool;
 mod receipts;
@@ -56,13 +57,14 @@ use catch_up::CatchUp;
 use client::Client;
 use connections::Connections;
 use flow::Flow;
+use pacing::{Pace, Pacing};
 use recovery::Recovery;
 use replay::Replay;
 use rustc_hash::FxHashMap;
 use script_cache::ScriptCache;
 use sending::Leadership;
 use sentinel_pause::SentinelPause;
-use sharing::{LongReaders, FULL_BATCH_COMMANDS};
+use sharing::LongReaders;
 use shutdown::Shutdown;
 use std::time::Duration;
 
@@ -88,8 +90,7 @@ pub struct Sender<H: Handles> {
     clients: FxHashMap<u64, Box<Client<H>>>,
     /// The clients with commands but no batch under way, in order of arrival, unless they stand in line at the pool.
     due: Vec<u64>,
-    /// How many commands were accepted since the last batches were sent.
-    unsent: usize,
+    pacing: Pacing,
     burst: Burst<H::User>,
     encoder: Encoder,
     /// By their numbers. A batch stays while its connection carries it, while it is in doubt, or while an outcome is held.
@@ -105,7 +106,8 @@ pub struct Sender<H: Handles> {
     scripts: ScriptCache,
     leadership: Leadership,
     shutdown: Shutdown,
-    timer_runs: bool,
+    /// When the next timer fires, if one runs.
+    timer_at: Option<Duration>,
     counts: Counts,
 }
 
@@ -114,7 +116,7 @@ impl<H: Handles> Default for Sender<H> {
         Sender {
             clients: Default::default(),
             due: Default::default(),
-            unsent: Default::default(),
+            pacing: Default::default(),
             burst: Default::default(),
             encoder: Default::default(),
             batches: Default::default(),
@@ -128,7 +130,7 @@ impl<H: Handles> Default for Sender<H> {
             scripts: Default::default(),
             leadership: Default::default(),
             shutdown: Default::default(),
-            timer_runs: Default::default(),
+            timer_at: Default::default(),
             counts: Default::default(),
         }
     }
@@ -231,12 +233,13 @@ impl<H: Handles> Sender<H> {
             }
             host.carry_out(Effect::WatchUser);
         }
-        if self.unsent >= FULL_BATCH_COMMANDS {
+        if self.pacing.is_full() {
             self.send_due(host, Some(id));
         }
         let client = self.clients.entry(id).or_insert_with(|| Box::new(Client::new(host, id)));
         let is_first = client.pipeline.unanswered() == 0;
-        match client.push(host, &mut self.scripts, call, self.shutdown.withholds(class)) {
+        match client.push(host, (&mut self.scripts, &mut self.encoder), call, self.shutdown.withholds(class))
+        {
             Ok(Some(user)) if call.is_fresh && !host.admits().leads() => self.burst.begin(id, user),
             Ok(_) => {}
             Err(reason) => {
@@ -250,6 +253,7 @@ impl<H: Handles> Sender<H> {
         self.count_accepted();
         if is_first {
             self.due.push(id);
+            self.pacing.note_pipeline(class.writes());
             host.carry_out(Effect::Began);
         }
         Route::Taken
@@ -279,7 +283,7 @@ impl<H: Handles> Sender<H> {
 
     fn count_accepted(&mut self) {
         self.counts.forwarded += 1;
-        self.unsent += 1;
+        self.pacing.note_command();
     }
 
     /// Sends the commands of this turn, and those that are due again. Called before the server writes to its clients.
@@ -287,8 +291,13 @@ impl<H: Handles> Sender<H> {
         self.burst.end();
         self.release_held(host, if host.admits().leads() { u64::MAX } else { host.last_barrier() });
         self.recover(host);
-        self.send_due(host, None);
         let now = host.now();
+        let pace = self.pacing.end_turn(now, |batch| self.batches.contains_key(&batch));
+        match pace {
+            Pace::Send => self.send_due(host, None),
+            Pace::ReadOn => host.carry_out(Effect::TurnAgain),
+            Pace::Wait(_) => {}
+        }
         self.stir_noise(now);
         self.resume_connections(host, now);
         for client in self.connections.pool.take_expired(now) {
@@ -301,14 +310,20 @@ impl<H: Handles> Sender<H> {
             || self.recovery.has_doubts()
             || matches!(self.leadership.sentinel_pause, SentinelPause::Until(_)) && self.has_clients()
             || !self.catch_up.is_empty();
-        let has_paused = self.flow.has_paused();
-        if (has_waits || has_paused) && !std::mem::replace(&mut self.timer_runs, true) {
-            host.carry_out(Effect::StartTimer(if has_paused { FLOW_PERIOD } else { MIN_PAUSE }));
+        let time = match pace {
+            _ if self.flow.has_paused() => Some(FLOW_PERIOD),
+            Pace::Wait(time) => Some(time),
+            Pace::ReadOn => None,
+            Pace::Send => has_waits.then_some(MIN_PAUSE),
+        };
+        if let Some(time) = time.filter(|time| self.timer_at.is_none_or(|at| now + *time < at)) {
+            self.timer_at = Some(now + time);
+            host.carry_out(Effect::StartTimer(time));
         }
     }
 
     pub fn timer_fired(&mut self) {
-        self.timer_runs = false;
+        self.timer_at = None;
     }
 
     /// Lets the paused connections read on whose clients have room for more replies (P17).

@@ -5,7 +5,7 @@
 
 use super::bookkeeping::Bookkeeping;
 use super::replay::{Replay, Step};
-use super::sharing::{self, Kind, Lane};
+use super::sharing::{self, Access, Kind, Lane};
 use super::transaction::{Transaction, TransactionStage, Verb};
 use crate::consensus::Index;
 use crate::link::ForwardedSession;
@@ -43,6 +43,14 @@ pub struct Command<S> {
 impl<S> Command<S> {
     pub fn words(&self) -> Vec<&[u8]> {
         words_of(&self.encoded)
+    }
+
+    fn access(&self) -> Access {
+        match self.may_write {
+            true if self.bookkeeping.writes || self.bookkeeping.publishes => Access::Writes,
+            true => Access::EndsReads,
+            false => Access::Reads,
+        }
     }
 }
 
@@ -181,7 +189,7 @@ impl<S> Pipeline<S> {
     /// The lane of the next batch, if other clients may share that batch.
     pub fn lane(&self) -> Option<Lane> {
         let commands =
-            self.next_batch().map(|command| (command.kind, command.may_write, command.encoded.len()));
+            self.next_batch().map(|command| (command.kind, command.access(), command.encoded.len()));
         (!self.continues() && self.is_brief()).then(|| sharing::lane(commands)).flatten()
     }
 

@@ -109,7 +109,7 @@ impl Draft {
 impl<H: Handles> Sender<H> {
     /// Sends the commands that are due, except those of the client whose command is running.
     pub(super) fn send_due(&mut self, host: &mut impl Host<H>, running: Option<u64>) {
-        self.unsent = 0;
+        self.pacing.note_all_sent();
         if self.clients.is_empty() && self.due.is_empty() || self.awaits_sentinel_clients(host, running) {
             return;
         }
@@ -367,6 +367,9 @@ impl<H: Handles> Sender<H> {
         if let Some(tag) = &mut forward.tag {
             tag.writes = batch.writes();
             host.receipts().set_awaited(true);
+        }
+        if batch.writes() > 0 {
+            self.pacing.note_writes(forward.number, batch.waiting().count(), host.now());
         }
         self.batches.insert(forward.number, batch);
         host.carry_out(Effect::TellRaft(ToLinks::Forward(forward)));

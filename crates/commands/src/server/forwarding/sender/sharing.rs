@@ -51,23 +51,33 @@ impl Kind {
     }
 }
 
+/// What a command may do to the dataset, from least to most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Access {
+    #[default]
+    Reads,
+    /// The `EXEC` of a transaction of reads. It waits for no sync, but its receipt would log the replies of other clients.
+    EndsReads,
+    Writes,
+}
+
 /// The commands of one lane share connections. Replies leave a connection in order, so reads must not stand behind writes,
 /// which wait for a sync or a `CLIENT PAUSE`. Behind a slow script a command would wait, where it should get `-BUSY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Lane {
-    pub writes: bool,
-    pub has_scripts: bool,
+    access: Access,
+    has_scripts: bool,
 }
 
-/// The lane of a client's next commands, each given by its kind, whether it may write, and its length.
-pub fn lane(commands: impl Iterator<Item = (Kind, bool, usize)>) -> Option<Lane> {
+/// The lane of a client's next commands, each given with its length.
+pub fn lane(commands: impl Iterator<Item = (Kind, Access, usize)>) -> Option<Lane> {
     let (mut lane, mut bytes) = (Lane::default(), 0);
-    for (kind, may_write, length) in commands {
+    for (kind, access, length) in commands {
         bytes += length;
         if kind == Kind::Exclusive || bytes > MAX_PART_BYTES {
             return None;
         }
-        lane.writes |= may_write;
+        lane.access = lane.access.max(access);
         lane.has_scripts |= kind == Kind::Script;
     }
     Some(lane)

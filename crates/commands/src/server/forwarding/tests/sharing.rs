@@ -52,6 +52,8 @@ fn clients_of_one_turn_share_a_batch_and_each_gets_its_own_replies() {
 fn reads_writes_and_scripts_take_separate_connections() {
     let server = Server::shared(&["GET a", "INCR a", "EVAL x 0", "EVAL_RO x 0", "GET b", "INCR b"]);
     assert_eq!((server.sent(), server.connections()), (vec![2, 2, 1, 1], vec![1, 2, 3, 4]));
+    let server = Server::shared(&["GET a", "MULTI; GET a; EXEC", "MULTI; INCR a; EXEC", "INCR b"]);
+    assert_eq!(server.sent(), [1, 3, 4]);
 }
 
 #[test]
@@ -91,8 +93,37 @@ fn batches_follow_each_other_on_one_connection_until_one_stalls() {
 fn thousands_of_clients_need_one_connection() {
     let mut server = Server::after(&[]);
     (1..=2000).for_each(|client| server.run_as(client, "INCR a"));
-    server.pass(Duration::ZERO);
+    (0..2).for_each(|_| server.pass(Duration::ZERO));
     assert_eq!((server.sent().iter().sum::<usize>(), server.connections()), (2000, vec![1; 8]));
+}
+
+#[test]
+fn busy_node_reads_on_while_commands_keep_coming() {
+    let (mut server, mut clients) = (Server::after(&[]), 1..);
+    for (arrivals, sent) in [(10, &[][..]), (10, &[]), (0, &[20]), (2, &[20, 2])] {
+        clients.by_ref().take(arrivals).for_each(|client| server.run_as(client, "INCR a"));
+        server.pass(Duration::ZERO);
+        assert_eq!(server.sent(), sent);
+    }
+}
+
+#[test]
+fn writes_wait_briefly_for_a_large_batch_and_reads_do_not() {
+    let ends: [fn(&mut Server); 3] = [
+        |server| server.pass(Duration::from_millis(3)),
+        |server| server.report_on(0, BatchOutcome::CutShort),
+        |server| server.run_as(200, "GET a"),
+    ];
+    for end in ends {
+        let mut server = Server::shared(&["INCR a"; 40]);
+        server.pass(Duration::ZERO);
+        server.run_as(100, "INCR a");
+        server.pass(Duration::ZERO);
+        assert_eq!(server.sent(), [40]);
+        end(&mut server);
+        server.pass(Duration::ZERO);
+        assert!(server.sent().len() > 1);
+    }
 }
 
 #[test]
@@ -256,6 +287,16 @@ fn write_behind_a_long_read_is_cut_off_and_the_next_batch_runs() {
     assert_eq!(server.forwarding.nodes.redirect(CLIENT, &[], None), "LATER nonce");
     server.take_tag(shared_tag(4, 1));
     assert!(server.execute("EXPIRE", 20, ":1\r\n"));
+}
+
+#[test]
+fn write_is_cut_off_before_it_would_split_the_turn() {
+    let mut server = Server::greeted(Service::Batches);
+    server.take_tag(shared_tag(3, 2));
+    assert!(server.execute("SET", leader::FULL_TURN_BYTES, "+OK\r\n") && !server.execute("INCR", 0, ""));
+    server.end_turn();
+    server.take_tag(shared_tag(4, 1));
+    assert!(server.execute("INCR", 20, ":1\r\n"));
 }
 
 #[test]
