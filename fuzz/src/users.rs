@@ -6,8 +6,9 @@ use crate::memory::within;
 use crate::Seeds;
 use redisraft::config::saved_files::{cleaned, own_rules, GRANTED};
 use redisraft::keyspace::Commands;
+use redisraft::model::notifications::Item;
 use redisraft::model::shared_config::{self, rules, Change, Edit, Items, RequestId, Scope, State, SWITCH};
-use redisraft::model::tap::{News, Question};
+use redisraft::model::tap::{News, Question, SetClasses};
 use redisraft::resp::{parse_reply, Reply};
 use redisraft::server::shared_config::gossip::{serve, Served};
 use redisraft::server::shared_config::{edit, is_shared, mistakes, users_of_file, AclScan};
@@ -41,9 +42,24 @@ fn change(bytes: &[u8]) {
     survives_a_snapshot(&state);
 }
 
-/// The same bytes as a gateway's question, and as the answer that brings it the users.
+/// The same bytes as a gateway's question, as its change of a setting, as the answer that brings it the users, and as a
+/// record of notifications.
 fn tap(bytes: &[u8]) {
-    if let Some(question) = Question::decode(&bytes.split(|byte| *byte == b' ').collect::<Vec<_>>()) {
+    let words = Vec::from_iter(bytes.split(|byte| *byte == b' '));
+    if let Some(request) = SetClasses::decode(&words) {
+        let again = request.encode();
+        assert_eq!(
+            SetClasses::decode(&Vec::from_iter(again.iter().map(Vec::as_slice))).as_ref(),
+            Some(&request)
+        );
+        assert_eq!(SetClasses::of_edit(&request.edit()), Some(request));
+    }
+    if let Some(items) = Item::decode_all(bytes) {
+        let mut again = Vec::new();
+        items.iter().for_each(|item| item.append_to(&mut again));
+        assert_eq!(Item::decode_all(&again), Some(items));
+    }
+    if let Some(question) = Question::decode(&words) {
         assert_eq!(Question::decode(&question.encode().each_ref().map(|it| it.as_bytes())), Some(question));
     }
     let mut valid = News::default();
@@ -217,6 +233,12 @@ pub fn seeds() -> Seeds {
                      *1\r\n*2\r\n$8\r\ncommands\r\n$11\r\n+get alldbs\r\n";
     vec![
         ("change", format!("\0{}{}", resp(&change), resp(&["DEPLOYMENT d", "STAMP bob 1 0 0"])).into()),
+        ("classes", b"\0NOTIFY Egx ann 7".into()),
+        ("record", b"\0\0\x0c\x08\x02\x03set\x01k".into()),
+        (
+            "writes",
+            format!("\0{}", resp(&["WRITES", "CURRENT", "KEYS a b", "CLASSES 8", "EVENT 8 0 set a"])).into(),
+        ),
         ("administrator", conversation_seed(1, &administrator)),
         ("copies", conversation_seed(1, &copies)),
         ("rules", b"\x02off\treset\ton\tnopass\t>a\t>b\t<b\t~*\tresetkeys\t+get\t-get\t(&c\t+set)".into()),

@@ -33,6 +33,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         Event::BeforeSleep => output::sharing_pauses(|| end_turn(ctx, state)),
         Event::Cron => {
             listeners::look(ctx, state.serving);
+            state.serving.gateway.iter().for_each(|subscribers| subscribers.look(ctx, state.serving));
             description::compare(ctx, state.serving);
             health::watch_margin(&state.views);
             state.views.obstacles.look(ctx, state.admin);
@@ -41,7 +42,10 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.admin.sharing.look(ctx, state.admin);
             restoring::look(ctx, state.admin);
         }
-        Event::Connected(client) => logins::connected(state.serving, client),
+        Event::Connected(client) => {
+            logins::connected(state.serving, client);
+            state.serving.gateway.iter().for_each(|subscribers| subscribers.connected(client));
+        }
         Event::Disconnected(client) => {
             state.serving.forget(client);
             state.admin.readers.forget(&state.serving.bridge, client);
@@ -145,7 +149,8 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             state.serving.forwarding.accept_only(&mut forwarding::host(state.serving), &secrets)
         }
         ToMain::Changes(call, outcome) => state.admin.readers.receive(call, outcome),
-        ToMain::Heard(heard) => gateway::deliver(ctx, heard),
+        ToMain::Heard(heard) => gateway::deliver(ctx, state.serving, heard),
+        ToMain::BarrierPassed(barrier) => state.serving.follower_reads.pass(barrier),
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.sender().answered(&mut forwarding::host(state.serving), forwarded)
         }
@@ -187,9 +192,17 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     let server = ThisServer { ctx, state: state.admin };
     let forked = forked.or_else(|| state.state_reader.read_if_due(&server, epoch, &serving.bridge));
     let forked = forked.or_else(|| state.digester.slicer.read_if_due(ctx, epoch));
-    let log_receipts = || serving.forwarding.nodes.end_turn(&mut forwarding::host(serving));
+    let log_receipts = || {
+        state.recording.end_turn(ctx, serving);
+        serving.forwarding.nodes.end_turn(&mut forwarding::host(serving))
+    };
+    if !serving.gate.leads() {
+        state.recording.end_turn(ctx, serving);
+    }
     serving.gate.before_sleep(ctx, &serving.bridge, forked, log_receipts);
+    state.recording.marked();
     serving.follower_reads.tell(&serving.bridge);
+    serving.gateway.iter().for_each(|subscribers| subscribers.tell_wants(serving));
     // The server reads its users after it has loaded its modules, and before it serves any client.
     if !state.has_begun.replace(true) {
         acl::grant(ctx);

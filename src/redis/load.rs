@@ -294,6 +294,7 @@ fn start(
         capture_user: ModuleUser::new(OWN_USER, &[c"on", c"allcommands", c"allkeys", c"allchannels"])?,
         address: setup.addresses.clients.clone(),
         waker,
+        recording: Default::default(),
         woken: Cell::new(true),
         has_begun: Cell::new(false),
         raft_thread: RefCell::new(None),

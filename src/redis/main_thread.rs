@@ -4,6 +4,7 @@ use crate::model::bridge::Bridge;
 use crate::redis::admin::Admin;
 use crate::redis::clients::Serving;
 use crate::redis::dataset::digest::Digester;
+use crate::redis::dataset::recording::Recording;
 use crate::redis::filter::Filter;
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::Locked;
@@ -22,6 +23,7 @@ pub struct MainThread {
     pub digester: Digester,
     pub state_reader: StateReader,
     pub feed_errors: FeedErrors,
+    pub recording: Recording,
     pub filter: Filter,
     /// Authenticates the capture link.
     pub capture_secret: Vec<u8>,

@@ -40,7 +40,7 @@ fn tapped(cluster: &Cluster, gateway: &Server) -> Option<usize> {
     cluster.ports().iter().position(|port| member == format!("127.0.0.1:{port}"))
 }
 
-fn tapped_follower(cluster: &mut Cluster, gateway: &Server) -> usize {
+pub fn tapped_follower(cluster: &mut Cluster, gateway: &Server) -> usize {
     let mut found = None;
     wait_for("the gateway to tap a follower", 2 * PATIENCE, || {
         found = tapped(cluster, gateway).filter(|node| *node != cluster.leader());
@@ -75,8 +75,9 @@ fn a_gateway_is_a_plain_master_with_the_users_and_messages_of_its_cluster() {
         ("INFO cluster", "cluster_enabled:0"),
         ("INFO raft", "raft_role:gateway"),
         ("CLUSTER SLOTS", "cluster support disabled"),
-        ("CLIENT TRACKING on BCAST", "CLIENT TRACKING needs a member"),
-        ("PSUBSCRIBE __keyspace@0__:*", "subscribe at a member"),
+        ("CLIENT TRACKING on BCAST", "OK"),
+        ("CLIENT TRACKING off", "OK"),
+        ("CONFIG SET maxmemory 1gb", "is a gateway"),
         ("SAVE", "is a gateway"),
         ("DEBUG RELOAD", "ERR"),
         ("REPLICAOF 127.0.0.1 1", "not supported"),

@@ -36,6 +36,7 @@ mod gate;
 mod gateway;
 mod gateway_readiness;
 mod gateway_settings;
+mod gateway_writes;
 mod groups;
 mod harness;
 mod import;

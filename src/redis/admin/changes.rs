@@ -4,11 +4,11 @@
 
 use crate::admin::changes;
 use crate::model::bridge::changes::{Call, ChangesOutcome};
-use crate::model::bridge::{Bridge, ToNode};
+use crate::model::bridge::{AdminRequest, Answer, Bridge, ToNode};
 use crate::model::errors::LOADING;
 use crate::model::tap;
 use crate::redis::acl;
-use crate::redis::admin::{tickets, Admin};
+use crate::redis::admin::{logins, replies, sharing, tickets, Admin};
 use crate::redis::clients::{description, wait, Serving};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{Ctx, Done, Str};
@@ -72,10 +72,28 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     if !state.readers.calls.borrow().contains_key(&ctx.client_id()) && withholds_tap(ctx) {
         return ctx.reply_error(tap_rights::REFUSAL);
     }
-    match tap::Question::decode(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
+    let arguments = Vec::from_iter(words[1..].iter().map(|word| word.bytes()));
+    if let Some(request) = tap::SetClasses::decode(&arguments) {
+        return set_classes(ctx, state, &request);
+    }
+    match tap::Question::decode(&arguments) {
         Some(question) => ask(ctx, state, words, |call| ToNode::Tap(call, question)),
         None => ctx.reply_error("ERR RAFT.TAP is for gateways: programs read the log by RAFT.CHANGES"),
     }
+}
+
+fn set_classes(ctx: &Ctx, state: &'static Admin, request: &tap::SetClasses) -> Done {
+    if withholds_tap(ctx) {
+        return ctx.reply_error(tap_rights::REFUSAL);
+    }
+    let reply = |ctx: &Ctx, answer| match answer {
+        Answer::Outdated => ctx.reply_error(tap::SetClasses::OUTDATED),
+        answer => replies::plain(ctx, answer),
+    };
+    tickets::block(ctx, state, reply, sharing::TIMEOUT_MS, |ticket| {
+        let request = ToNode::Admin { ticket, request: AdminRequest::Edit(request.edit()) };
+        logins::when_confirmed(ctx, state, ticket, move |_| state.serving.bridge.tell_raft(request));
+    })
 }
 
 fn ask(ctx: &Ctx, state: &'static Admin, words: &[&Str], request: impl FnOnce(Call) -> ToNode) -> Done {

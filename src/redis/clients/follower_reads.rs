@@ -42,6 +42,8 @@ pub struct FollowerReads {
     reached: Cell<u64>,
     /// The main thread's last change of role made the server a replica of the feed.
     following: Cell<bool>,
+    /// The server is a gateway whose clients track keys. It passes barriers without a feed.
+    gateway_has_caches: Cell<bool>,
     timer_runs: Cell<bool>,
     served: Cell<u64>,
 }
@@ -76,12 +78,26 @@ impl FollowerReads {
         Some(Done)
     }
 
-    /// Asks for a read without a command, and returns its number. Returns `None` unless the server follows.
+    /// Asks for a read without a command, and returns its number. Returns `None` unless the server follows, or
+    /// is a gateway with caches.
     pub fn ask_for_barrier(&self) -> Option<u64> {
-        self.following.get().then(|| {
+        (self.following.get() || self.gateway_has_caches.get()).then(|| {
             self.last.set(self.last.get() + 1);
             self.last.get()
         })
+    }
+
+    pub fn set_gateway_has_caches(&self, has_caches: bool) {
+        self.gateway_has_caches.set(has_caches);
+    }
+
+    /// A gateway has passed the barriers up to this one.
+    pub fn pass(&self, barrier: u64) {
+        self.reached.set(barrier);
+    }
+
+    pub fn last(&self) -> u64 {
+        self.last.get()
     }
 
     pub fn reached(&self) -> u64 {

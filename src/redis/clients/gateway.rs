@@ -1,45 +1,156 @@
-//! The subscribers of a gateway (`gateway/`): whether it has any, and what they hear.
+//! The subscribers and the caches of a gateway (`gateway/`): what they want, and what they hear.
 
-use crate::gateway::Gateway;
-use crate::model::tap::{Heard, Listens};
-use crate::redis::clients::send_away;
-use crate::redis::sys::api::{Ctx, How};
+use crate::gateway::{Gateway, Wants};
+use crate::model::clock;
+use crate::model::notifications::Classes;
+use crate::model::tap::{Heard, Interest, Listens};
+use crate::redis::clients::{send_away, Serving};
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::{self, timers, Ctx, How, OwnedStr};
+use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::notifications::{self, Notification};
-use std::cell::RefCell;
+use crate::redis::sys::internals::{sender, symbols};
+use crate::redis::sys::output;
+use crate::server::gate::Gate;
+use crate::server::gateways::hears_no_writes;
+use crate::server::gateways::notified::{Effect, Notified, View, Wish};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A subscription waits at least this long for its record, which needs a commit even if `leader-wait-ms` is 0.
+const MIN_WAIT_MS: u64 = 5000;
 
 pub struct Subscribers {
     gateway: Arc<Gateway>,
     /// What each connection has ever subscribed to, the least first.
     wishes: RefCell<BTreeSet<(Listens, u64)>>,
+    notified: RefCell<Notified>,
+    /// What `gateway` was told last.
+    told: Cell<Wants>,
+    /// On Redis 7.0: the clients that have connected while the filter cannot name a sender.
+    unnamed: RefCell<BTreeSet<u64>>,
 }
 
 impl Subscribers {
     pub fn new(gateway: Arc<Gateway>) -> Subscribers {
-        Subscribers { gateway, wishes: RefCell::default() }
+        Subscribers {
+            gateway,
+            wishes: RefCell::default(),
+            notified: RefCell::default(),
+            told: Cell::default(),
+            unnamed: RefCell::default(),
+        }
     }
 
-    /// The server is about to subscribe a client. One that the filter cannot name never leaves.
-    pub fn note(&self, client: Option<u64>, listens: Listens) {
-        self.change(|wishes| _ = wishes.insert((listens, client.unwrap_or(0))));
+    pub fn connected(&self, client: u64) {
+        if !sender::is_known() {
+            self.unnamed.borrow_mut().insert(client);
+        }
+    }
+
+    /// Whether the filter can name the sender of the command that it sees. A gateway's server has no master and runs no
+    /// script, so it points to no client but that sender.
+    pub fn finds_sender(&self) -> bool {
+        self.unnamed.take().into_iter().for_each(sender::learn);
+        sender::is_known()
+    }
+
+    /// The server is about to subscribe a client, or to turn its tracking on.
+    pub fn note(&self, state: &Serving, command: &Filtered) {
+        let (word, is_tracking) = (|at| command.word(at), command.has(0, "client"));
+        let wish = Wish::of(word);
+        if !self.finds_sender() && (is_tracking || wish.is_some()) {
+            // The client is older than the module. It is found when it has connected again.
+            timers::after(state.context, Duration::ZERO, |ctx| send_away::close_clients(ctx, &['P', 't'], 0));
+        }
+        let client = command.sender_id();
+        if !is_tracking {
+            // A client that the filter cannot name never leaves.
+            self.wishes.borrow_mut().insert((Listens::of(word), client.unwrap_or(0)));
+        }
+        if let Some((client, wish)) = client.zip(wish).filter(|(client, _)| symbols::is_logged_in(*client)) {
+            let wait_us = module_settings::current().leader_wait_ms.max(MIN_WAIT_MS) * 1000;
+            let effect = self.notified.borrow_mut().subscribe(view(state), client, wish, wait_us);
+            carry_out(effect);
+        }
+        self.tell_wants(state);
     }
 
     /// The client has disconnected.
     pub fn forget(&self, client: u64) {
-        self.change(|wishes| {
-            [Listens::Messages, Listens::Lapses].iter().for_each(|it| _ = wishes.remove(&(*it, client)))
-        });
+        for listens in [Listens::Messages, Listens::Lapses] {
+            self.wishes.borrow_mut().remove(&(listens, client));
+        }
+        self.unnamed.borrow_mut().remove(&client);
+        let effect = self.notified.borrow_mut().forget(client);
+        carry_out(effect);
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeSet<(Listens, u64)>)) {
-        let mut wishes = self.wishes.borrow_mut();
-        change(&mut wishes);
-        self.gateway.set_listens(wishes.last().map_or(Listens::Nothing, |(listens, _)| *listens));
+    /// To be called at the end of each turn, and before the server answers a command that wants more (A6, A7).
+    pub fn tell_wants(&self, state: &Serving) {
+        let notified = self.notified.borrow();
+        let wants = Wants {
+            listens: self.wishes.borrow().last().map_or(Listens::Nothing, |(listens, _)| *listens),
+            interest: Interest {
+                keys: !state.tracking.trackers.borrow().is_empty(),
+                classes: (!notified.is_empty()).then(notifications::classes),
+                awaits_record: notified.awaits_record(),
+            },
+            barrier: state.follower_reads.last(),
+        };
+        if self.told.replace(wants) != wants {
+            state.follower_reads.set_gateway_has_caches(wants.interest.keys);
+            self.gateway.set_wants(wants);
+        }
+    }
+
+    /// Called from the server's cron.
+    pub fn look(&self, ctx: &Ctx, state: &Serving) {
+        let view = view(state);
+        let effects = self.notified.borrow_mut().look(view, has_left);
+        carry_out(effects);
+        if view.is_unsupported && self.told.get().interest.keys {
+            log::info!("closing the clients with CLIENT TRACKING: a member runs release 0.4");
+            send_away::close_clients(ctx, &['t'], 0);
+        }
+    }
+
+    fn on_classes(&self, state: &Serving, classes: Classes) {
+        let effects = self.notified.borrow_mut().on_classes(view(state), classes);
+        carry_out(effects);
     }
 }
 
-pub fn deliver(ctx: &Ctx, all: Vec<Heard>) {
+fn view(state: &Serving) -> View {
+    View {
+        now_us: clock::now_us(),
+        configured: notifications::classes(),
+        is_unsupported: hears_no_writes(&state.bridge.status()),
+    }
+}
+
+fn has_left(client: u64) -> bool {
+    api::has_run_all(client) && !api::is_subscribed(client)
+}
+
+fn carry_out(effects: impl IntoIterator<Item = Effect>) {
+    for effect in effects {
+        match effect {
+            Effect::Hold(client) => drop(output::with_client(client, Gate::pin)),
+            Effect::Release(client) => drop(output::with_client(client, Gate::unpin)),
+            Effect::Disconnect(client, _) if has_left(client) => {}
+            Effect::Disconnect(client, reason) => {
+                log::info!("closing client {client}: {reason}");
+                output::cut_off(client);
+            }
+        }
+    }
+}
+
+/// A member is only told of gaps.
+pub fn deliver(ctx: &Ctx, state: &Serving, all: Vec<Heard>) {
     for heard in all {
         match heard {
             Heard::Message { is_sharded, channel, payload } => {
@@ -51,7 +162,17 @@ pub fn deliver(ctx: &Ctx, all: Vec<Heard>) {
                     Notification { database: database as i32, event: lapse.event(), key: &key };
                 notifications::tell_clients(lapse.class(), &notification)
             }
-            Heard::Gap => send_away::close_clients(ctx, &['P'], 0),
+            Heard::Notification { class, database, event, key } => {
+                let notification = Notification { database: database as i32, event: &event, key: &key };
+                notifications::tell_clients_of(class, &notification)
+            }
+            Heard::Classes(classes) => state.gateway.iter().for_each(|it| it.on_classes(state, classes)),
+            Heard::Keys(keys) => keys.iter().for_each(|key| ctx.signal_modified(0, &OwnedStr::new(key))),
+            Heard::AllKeys => symbols::invalidate_all_keys(),
+            Heard::Gap => {
+                send_away::close_clients(ctx, &['P'], 0);
+                state.gateway.iter().for_each(|it| it.on_classes(state, Classes::NONE));
+            }
         }
     }
 }

@@ -4,6 +4,7 @@ pub mod digest;
 mod feed_errors;
 pub mod lapses;
 mod module_values;
+pub mod recording;
 pub mod rollback;
 pub mod slices;
 pub mod snapshot;

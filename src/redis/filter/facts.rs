@@ -13,7 +13,7 @@ use crate::redis::views::topology;
 use crate::server::clients::Client;
 use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, local, Fact};
-use crate::server::gateways::member_server;
+use crate::server::gateways::{hears_no_writes, member_server};
 use crate::server::{refusals, scripts};
 use crate::views::replication::changes_info;
 
@@ -45,12 +45,15 @@ pub fn is(
             refusals::Fact::HasLeft => state.slots.checker.has_left(),
             refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,
             refusals::Fact::IsGateway => state.gateway.is_some(),
+            refusals::Fact::HearsNoWrites => hears_no_writes(&state.bridge.status()),
             refusals::Fact::MembersLackDatabase(database) => {
                 member_server(&state.bridge.status()).is_some_and(|server| database >= server.databases)
             }
             refusals::Fact::RollsBack => state.bridge.status().rollback.pending_keys > 0,
             refusals::Fact::CanPause => state.gate.is_open() && sender::are_shown(),
-            refusals::Fact::CanTrackKeys => api::is_since_7_2(),
+            refusals::Fact::CanTrackKeys => {
+                api::is_since_7_2() || state.gateway.as_ref().is_some_and(|it| it.finds_sender())
+            }
         }),
         Fact::IsDenied => client.is_some_and(|id| {
             users::is_denied_to(id, transaction().and_then(|it| it.database), &command.words())

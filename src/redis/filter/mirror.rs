@@ -1,6 +1,5 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
-use crate::model::tap::Listens;
 use crate::redis::clients::{forwarding, gate, listeners, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
@@ -93,6 +92,7 @@ fn note_tracking(state: &'static Serving, command: &Filtered) {
     if command.has(1, "tracking") && command.has(2, "on") {
         let mode = Mode::of(&(3..).map_while(|at| command.word(at)).collect::<Vec<_>>());
         trackers().turn_on(id, mode, api::is_tracking(id), api::is_in_transaction(id));
+        state.gateway.iter().for_each(|subscribers| subscribers.tell_wants(state));
     } else if command.has(1, "tracking") {
         trackers().doubt(id);
     } else if command.has(1, "caching")
@@ -119,9 +119,7 @@ fn note_listener(state: &'static Serving, command: &Filtered) {
         return;
     }
     if begins_to_listen(|at| command.word(at)) {
-        state.gateway.iter().for_each(|subscribers| {
-            subscribers.note(command.sender_id(), Listens::of(|at| command.word(at)))
-        });
+        state.gateway.iter().for_each(|subscribers| subscribers.note(state, command));
     }
     match command.sender_id() {
         Some(client) => state.gate.listen(client, hears),

@@ -189,8 +189,9 @@ fn list_news(answer: &mut Reply) {
     let news = bytes(answer);
     let again = News::decode(news).expect("news").encode();
     assert_eq!(again.escape_ascii().to_string(), news.escape_ascii().to_string());
-    // The line `SERVER` names the server's version. Gateways of release 0.4 skip it.
-    let lines = Message::take_all(news).into_iter().filter(|line| line.words()[0] != b"SERVER");
+    // Gateways of release 0.4 skip these two lines, which every answer has since.
+    let is_later = |line: &Message| matches!(line.words()[0], b"SERVER" | b"WRITES");
+    let lines = Message::take_all(news).into_iter().filter(|line| !is_later(line));
     let lines = lines.map(|Message { mut value, .. }| {
         let hidden: &[usize] = match &bytes(at(&mut value, 0))[..] {
             // Whether the member keeps up, and the next entry.

@@ -1,7 +1,8 @@
 //! The commands that the module refuses for every user, and why.
 
 use super::commands::Class;
-use super::gateways::{member_server, needs_dataset};
+use super::gateways::notified::Wish;
+use super::gateways::{hears_no_writes, member_server, needs_dataset};
 use super::listeners::{begins_to_listen, needs_the_log};
 use super::scripts;
 use crate::model::errors::{LOADING, NOT_SUPPORTED, REMOVED, WITNESS};
@@ -54,15 +55,18 @@ pub enum Fact {
     HasLeft,
     /// This node is a witness, whose server has no dataset and executes no message of the cluster.
     IsWitness,
-    /// This server is a gateway, which hears of messages, and of no write.
+    /// This server is a gateway, and has no dataset.
     IsGateway,
+    /// This server is a gateway, and a member runs release 0.4.
+    HearsNoWrites,
     /// This server is a gateway, and the members do not serve this database.
     MembersLackDatabase(u64),
     /// Single keys are being rolled back, so the dataset is one that never existed.
     RollsBack,
     /// On a follower a pause would stop the feed, and Redis 7.0 would filter the postponed commands twice.
     CanPause,
-    /// The server tracks keys by the client that reads them. On Redis 7.0 that is the module's.
+    /// The server tracks keys by the client that reads them. On Redis 7.0 that is the module's, unless the server
+    /// is a gateway and reads nothing itself.
     CanTrackKeys,
 }
 
@@ -80,7 +84,8 @@ pub fn is_refused<'w>(
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
         Class::Local if needs_the_log(word) && is(Fact::HasLeft) => true,
         Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
-        Class::Local if beyond_gateway(word).is_some() && is(Fact::IsGateway) => true,
+        Class::Local if needs_dataset(word) && is(Fact::IsGateway) => true,
+        Class::Local if needs_writes(word).is_some() && is(Fact::HearsNoWrites) => true,
         Class::Local if has(0, b"select") && is(Fact::IsGateway) => {
             word(1).and_then(number).is_some_and(|database| is(Fact::MembersLackDatabase(database)))
         }
@@ -99,25 +104,16 @@ fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> boo
     saves(word) || needs_the_log(word)
 }
 
-/// The error for a command that a gateway would only seem to carry out.
-fn beyond_gateway<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> Option<&'static str> {
-    let is_unheard = |name: &[u8]| {
-        name.starts_with(b"__keyspace@")
-            || name.starts_with(b"__keyevent@")
-                && !name.ends_with(b":expired")
-                && !name.ends_with(b":evicted")
-    };
-    if needs_dataset(word) {
-        Some("ERR this server is a gateway, and has no dataset: ask a member")
-    } else if !begins_to_listen(word) {
-        None
-    } else if word(0).is_some_and(|name| name.eq_ignore_ascii_case(b"client")) {
-        Some("ERR not supported: a gateway does not hear of writes, so CLIENT TRACKING needs a member")
-    } else {
-        (1..).map_while(word).any(is_unheard).then_some(
-            "ERR not supported: of the keyspace notifications a gateway has only the events expired and evicted; subscribe at a member",
-        )
+/// The error for a command that a gateway would only seem to carry out while it hears of no writes.
+fn needs_writes<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> Option<&'static str> {
+    if begins_to_listen(word) && word(0).is_some_and(|name| name.eq_ignore_ascii_case(b"client")) {
+        return Some(
+            "ERR not supported: a member runs release 0.4, which tells a gateway of no writes, so CLIENT TRACKING needs a member",
+        );
     }
+    (Wish::of(word) == Some(Wish::Explicit)).then_some(
+        "ERR not supported: while a member runs release 0.4, a gateway has only the keyspace events expired and evicted; subscribe at a member",
+    )
 }
 
 fn saves<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
@@ -151,7 +147,10 @@ pub fn denial_of_sync(name: &[u8], status: &Status, replication_port: u64) -> Op
 pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static str {
     let name = command.first().map_or(Vec::new(), |word| word.to_ascii_lowercase());
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
-    if let Some(error) = status.gateway.as_ref().and(beyond_gateway(|at| command.get(at).copied())) {
+    if status.gateway.is_some() && needs_dataset(|at| command.get(at).copied()) {
+        return "ERR this server is a gateway, and has no dataset: ask a member";
+    }
+    if let Some(error) = needs_writes(|at| command.get(at).copied()).filter(|_| hears_no_writes(status)) {
         return error;
     }
     match name.as_slice() {

@@ -5,8 +5,10 @@
 //! * The keys of a forwarded read enter this server's table when the place of its reply is reserved. A write that this server has
 //!   executed before is committed, so the read sees it. A later one is invalidated after the reply. A reply without such a
 //!   place is followed by the invalidation of its keys.
-//! * The reply to a forwarded write waits until this server has executed it: see `forwarding/catch_up.rs`.
+//! * The reply to a forwarded write waits until this server has executed it: see `forwarding/sender/catch_up.rs`.
 //! * A node that does not get the log in time has nothing to tell. It invalidates all keys instead, again and again.
+//!
+//! A gateway has no feed. It is told the changed keys by the member that it taps: see `gateway/caches.rs`.
 
 use super::commands::Class;
 use super::scripts;
@@ -18,12 +20,14 @@ const MAX_LAG_MS: u64 = 1000;
 /// The time between two invalidations of all keys on a node that stays behind.
 const REPEAT_US: u64 = 1_000_000;
 
-/// Whether the server of a node that does not lead executes the cluster's writes soon after their commit.
+/// Whether the server of a node that does not lead executes the cluster's writes soon after their commit. A gateway
+/// counts as such, because it has its own rules for the time when it is behind.
 pub fn keeps_up(status: &Status) -> bool {
-    status.leader().is_some()
-        && !status.node_role.is_witness
-        && status.trouble.is_empty()
-        && status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= MAX_LAG_MS)
+    status.gateway.is_some()
+        || status.leader().is_some()
+            && !status.node_role.is_witness
+            && status.trouble.is_empty()
+            && status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= MAX_LAG_MS)
 }
 
 /// Whether the server would track the keys of this command. For a script it tracks those that the script reads.

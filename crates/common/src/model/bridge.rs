@@ -13,6 +13,7 @@ pub mod takeover;
 use super::address::Addresses;
 use super::capabilities::Capabilities;
 use super::digest::Digest;
+use super::notifications::{Demand, SharedDemand};
 use super::receipts::Logged;
 use super::rollback::{Key, KeyState, Unread};
 use super::settings::Settings;
@@ -94,6 +95,8 @@ pub enum ToNode {
     ReaderGone {
         client: u64,
     },
+    /// The clients of this gateway want something else of its member.
+    GatewayWantsChanged,
     /// The answer is the `Count` 1 if a key was touched, and otherwise 0.
     Watched(Ticket, receipts::WatchQuestion),
     /// Tell the peers the job token of this node's restore; empty if it has none.
@@ -328,6 +331,8 @@ pub enum ToMain {
     Changes(changes::Call, changes::ChangesOutcome),
     /// For the subscribers of a gateway. A member is only told of gaps.
     Heard(Vec<super::tap::Heard>),
+    /// The caches of a gateway have heard of all writes that were committed before this barrier.
+    BarrierPassed(u64),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
     Logged(Vec<Logged>),
@@ -464,6 +469,7 @@ pub struct Bridge {
     /// Set once this server is in a group.
     pub relay: OnceLock<Relay>,
     pub group_messages: group_messages::GroupMessages,
+    pub notification_demand: SharedDemand,
     pub doubted_backups: backups::Doubted,
     pub findings: findings::SharedFindings,
     pub receipts: Arc<receipts::SharedReceipts>,
@@ -502,6 +508,7 @@ impl Bridge {
         Bridge {
             relay: OnceLock::new(),
             group_messages: Default::default(),
+            notification_demand: Default::default(),
             to_raft: Mailbox::new(),
             to_main: Mailbox::new(),
             wake_raft,
@@ -745,6 +752,12 @@ impl Bridge {
         self.to_main.push(ToMain::Logged(logged));
         // The reply to a `PUBLISH` at a gateway waits for its receipt.
         if !may_wait || self.status().gateway.is_some() {
+            self.wake_main();
+        }
+    }
+
+    pub fn set_notification_demand(&self, demand: Demand) {
+        if self.notification_demand.set(demand) {
             self.wake_main();
         }
     }

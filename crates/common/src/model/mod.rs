@@ -12,6 +12,7 @@ pub mod latencies;
 pub mod log_disk;
 pub mod members;
 pub mod node_role;
+pub mod notifications;
 pub mod origin;
 pub mod receipts;
 pub mod rollback;

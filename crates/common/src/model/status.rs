@@ -275,6 +275,8 @@ pub struct GatewayStatus {
     pub failed: Vec<NodeId>,
     /// The last description that a member has given of its server.
     pub server: Option<super::server_description::ServerDescription>,
+    /// A member runs release 0.4, so the gateway hears neither which keys change nor of most keyspace events.
+    pub hears_no_writes: bool,
 }
 
 /// All that the raft thread publishes.

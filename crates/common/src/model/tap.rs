@@ -4,9 +4,10 @@
 //! numbers at the end, and other lines: this one skips both.
 
 use super::lapses::Lapse;
+use super::notifications::Classes;
 use super::receipts::{Logged, Receipt};
 use super::server_description::ServerDescription;
-use super::shared_config::Change;
+use super::shared_config::{Change, CheckedRights, Edit, Scope};
 use crate::consensus::{Index, NodeId, Term};
 use crate::limits::Secret;
 use crate::resp;
@@ -18,6 +19,8 @@ pub const COMMAND: &str = "RAFT.TAP";
 pub const SINCE_VERSION: u32 = 4;
 /// A member keeps no question for longer.
 const MAX_WAIT_US: u64 = 60_000_000;
+/// As long as a shared setting may be.
+const MAX_SETTING_BYTES: usize = 1024;
 
 /// What the subscribers of a gateway may want. Each includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +44,25 @@ impl Listens {
     }
 }
 
+/// What the clients of a gateway want to know of writes. Release 0.4 neither sends nor reads this.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Interest {
+    /// The keys that change, for `CLIENT TRACKING`.
+    pub keys: bool,
+    /// The classes of the gateway's `notify-keyspace-events`, if it has subscribers of notifications.
+    pub classes: Option<Classes>,
+    /// A subscriber waits for the proof that the leader logs these classes.
+    pub awaits_record: bool,
+}
+
+impl Interest {
+    pub fn covers(self, other: Interest) -> bool {
+        self.keys >= other.keys
+            && self.awaits_record >= other.awaits_record
+            && other.classes.is_none_or(|wanted| self.classes.is_some_and(|own| own.contains(wanted)))
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Question {
     /// The process whose receipts are wanted.
@@ -58,6 +80,56 @@ pub struct Question {
     pub wait_us: u64,
     /// The answer may hold only the users and settings that have changed. Release 0.4 neither sends nor reads this.
     pub takes_partial_users: bool,
+    /// A question that `confirms` has the gateway's present interest. It ends the wait of an earlier question of its `origin`
+    /// that does not cover this. With `keys`, the `next` of its answer follows the read index.
+    pub interest: Interest,
+}
+
+/// `RAFT.TAP NOTIFY <value> [<user> <rights>]`: a client of a gateway sets the cluster's `notify-keyspace-events`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetClasses {
+    pub value: String,
+    /// The rights of the client's user, as the gateway has checked them (N14).
+    pub checked_rights: Option<CheckedRights>,
+}
+
+impl SetClasses {
+    const WORD: &[u8] = b"NOTIFY";
+    const SETTING: &str = "notify-keyspace-events";
+    /// The member's error if the user has other rights by now.
+    pub const OUTDATED: &str = "OUTDATED the user has other rights than the gateway has checked";
+
+    /// Returns `None` for any other edit, which a gateway refuses.
+    pub fn of_edit(edit: &Edit) -> Option<SetClasses> {
+        let value = edit.items.settings.get(SetClasses::SETTING)?.clone();
+        Some(SetClasses { value, checked_rights: edit.checked_rights.clone() })
+            .filter(|it| it.edit() == *edit)
+    }
+
+    pub fn edit(&self) -> Edit {
+        let mut edit =
+            Edit { checked_rights: self.checked_rights.clone(), ..Edit::of_users(Scope::Amend, []) };
+        edit.items.settings.insert(SetClasses::SETTING.into(), self.value.clone());
+        edit
+    }
+
+    /// The arguments of the command.
+    pub fn encode(&self) -> Vec<Vec<u8>> {
+        let rights =
+            self.checked_rights.iter().flat_map(|it| [it.user.clone(), it.rights.to_string().into()]);
+        [SetClasses::WORD.into(), self.value.clone().into()].into_iter().chain(rights).collect()
+    }
+
+    pub fn decode(arguments: &[&[u8]]) -> Option<SetClasses> {
+        let [SetClasses::WORD, value, rights @ ..] = arguments else { return None };
+        let checked_rights = match rights {
+            [] => None,
+            [user, rights, ..] => Some(CheckedRights { user: user.to_vec(), rights: number(rights)? }),
+            [_] => return None,
+        };
+        let value = std::str::from_utf8(value).ok().filter(|value| value.len() <= MAX_SETTING_BYTES)?;
+        Some(SetClasses { value: value.into(), checked_rights })
+    }
 }
 
 /// Tells secrets apart, and does not help to find one.
@@ -68,14 +140,27 @@ pub fn name_of(secret: &[u8]) -> u64 {
 
 impl Question {
     /// The arguments of the command.
-    pub fn encode(&self) -> [String; 8] {
-        let Question { origin, next, secret, users, listens, confirms, wait_us, takes_partial_users } = *self;
-        [origin, next, secret, users, listens as u64, confirms.into(), wait_us, takes_partial_users.into()]
-            .map(|it| it.to_string())
+    pub fn encode(&self) -> [String; 11] {
+        let Interest { keys, classes, awaits_record } = self.interest;
+        [
+            self.origin,
+            self.next,
+            self.secret,
+            self.users,
+            self.listens as u64,
+            self.confirms.into(),
+            self.wait_us,
+            self.takes_partial_users.into(),
+            keys.into(),
+            classes.map_or(0, |classes| u64::from(classes.0) + 1),
+            awaits_record.into(),
+        ]
+        .map(|it| it.to_string())
     }
 
     pub fn decode(arguments: &[&[u8]]) -> Option<Question> {
         let at = |position: usize| number::<u64>(arguments.get(position)?);
+        let is_set = |position| at(position).is_some_and(|flag| flag != 0);
         Some(Question {
             origin: at(0)?,
             next: at(1)?,
@@ -84,7 +169,12 @@ impl Question {
             listens: [Listens::Nothing, Listens::Messages, Listens::Lapses][at(4)?.min(2) as usize],
             confirms: at(5)? != 0,
             wait_us: at(6)?.min(MAX_WAIT_US),
-            takes_partial_users: at(7).is_some_and(|flag| flag != 0),
+            takes_partial_users: is_set(7),
+            interest: Interest {
+                keys: is_set(8),
+                classes: at(9).and_then(|number| number.checked_sub(1)).map(|bits| Classes(bits as u32)),
+                awaits_record: is_set(10),
+            },
         })
     }
 }
@@ -119,12 +209,14 @@ pub struct Outline {
     pub is_fit: bool,
     /// It has `raft.follower-proxy yes`.
     pub takes_commands: bool,
+    /// It serves an [`Interest`], and knows of no member of release 0.4.
+    pub tells_writes: bool,
     /// `None` unless it hears one that serves clients.
     pub leader: Option<Leader>,
     pub members: Vec<Member>,
 }
 
-/// What a subscriber may hear of the log.
+/// What the subscribers and the caches of a gateway hear of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     Message {
@@ -137,6 +229,19 @@ pub enum Heard {
         lapse: Lapse,
         key: Vec<u8>,
     },
+    /// A keyspace event other than a lapse.
+    Notification {
+        class: Classes,
+        database: u64,
+        event: Vec<u8>,
+        key: Vec<u8>,
+    },
+    /// From here on the notifications of these classes are complete, and those of other classes are not.
+    Classes(Classes),
+    /// These keys may have changed, in any database.
+    Keys(Vec<Vec<u8>>),
+    /// Any key may have changed.
+    AllKeys,
     /// Something was left out here: entries that are purged, or a message that is too long.
     Gap,
 }
@@ -178,6 +283,9 @@ pub struct News {
     pub is_confirmed: bool,
     /// The answer covers the entries from the question's `next` up to the one before this.
     pub next: Index,
+    /// The member has told all committed entries that it knows of, and is less than a second behind its leader. Only an
+    /// interest in keys is told this.
+    pub is_current: bool,
     pub heard: Vec<Heard>,
     /// What those entries say about the commands of the question's `origin`.
     pub logged: Vec<Logged>,
@@ -211,6 +319,11 @@ impl News {
         let numbers =
             [id, history.into(), is_fit.into(), takes_commands.into(), self.is_confirmed.into(), self.next];
         line(&mut out, "TAPPED", &numbers, &[outline.cluster_id.as_bytes(), outline.cluster_name.as_bytes()]);
+        for (name, _) in
+            [("WRITES", outline.tells_writes), ("CURRENT", self.is_current)].iter().filter(|it| it.1)
+        {
+            line(&mut out, name, &[], &[]);
+        }
         if let Some(Leader { term, id, address, gives_receipts }) = &outline.leader {
             line(&mut out, "LEADER", &[*term, *id, (*gives_receipts).into()], &[address.as_bytes()]);
         }
@@ -232,6 +345,14 @@ impl News {
                 Heard::Lapse { database, lapse, key } => {
                     line(&mut out, "LAPSE", &[*database], &[lapse.event(), key])
                 }
+                Heard::Notification { class, database, event, key } => {
+                    line(&mut out, "EVENT", &[class.0.into(), *database], &[event, key])
+                }
+                Heard::Classes(classes) => line(&mut out, "CLASSES", &[classes.0.into()], &[]),
+                Heard::Keys(keys) => {
+                    line(&mut out, "KEYS", &[], &Vec::from_iter(keys.iter().map(Vec::as_slice)))
+                }
+                Heard::AllKeys => line(&mut out, "ALLKEYS", &[], &[]),
                 Heard::Gap => line(&mut out, "UNHEARD", &[], &[]),
             }
         }
@@ -264,6 +385,8 @@ impl News {
                     (news.is_confirmed, news.next) = (flag(5)?, line.number(6)?);
                     (outline.cluster_id, outline.cluster_name) = (text(7)?, text(8)?);
                 }
+                b"WRITES" => outline.tells_writes = true,
+                b"CURRENT" => news.is_current = true,
                 b"LEADER" => {
                     let (term, id) = (line.number(1)?, line.number(2)?);
                     outline.leader = Some(Leader { term, id, gives_receipts: flag(3)?, address: text(4)? });
@@ -290,6 +413,15 @@ impl News {
                         key,
                     }))
                 }
+                b"EVENT" => news.heard.push(Heard::Notification {
+                    class: Classes(line.number(1)?),
+                    database: line.number(2)?,
+                    event: bytes(3)?,
+                    key: bytes(4)?,
+                }),
+                b"CLASSES" => news.heard.push(Heard::Classes(Classes(line.number(1)?))),
+                b"KEYS" => news.heard.push(Heard::Keys(line.arguments().skip(1).map(Vec::from).collect())),
+                b"ALLKEYS" => news.heard.push(Heard::AllKeys),
                 b"UNHEARD" => news.heard.push(Heard::Gap),
                 b"RECEIPT" => news.logged.push(Logged::Receipt(Receipt {
                     client: line.number(1)?,
@@ -334,11 +466,13 @@ mod tests {
             confirms: false,
             wait_us: 5,
             takes_partial_users: true,
+            interest: Interest { keys: true, classes: Some(Classes::NONE), awaits_record: true },
         };
         let words = question.encode();
         let words: Vec<&[u8]> = words.iter().map(String::as_bytes).chain([&b"later"[..]]).collect();
         assert_eq!(Question::decode(&words), Some(question));
-        assert_eq!(Question::decode(&words[..7]), Some(Question { takes_partial_users: false, ..question }));
+        let of_0_4 = Question { takes_partial_users: false, interest: Interest::default(), ..question };
+        assert_eq!(Question::decode(&words[..7]), Some(of_0_4));
         assert_eq!(Question::decode(&words[..6]), None);
 
         let outline = Outline {
@@ -346,6 +480,7 @@ mod tests {
             history: 7,
             id: 2,
             is_fit: true,
+            tells_writes: true,
             leader: Some(Leader { term: 3, id: 1, address: "a:1".into(), gives_receipts: true }),
             members: vec![Member { id: 1, address: "a:1".into(), has_failed: false, is_suitable: true }],
             ..Outline::default()
@@ -357,6 +492,7 @@ mod tests {
             users: Some(Change { version: 1, is_whole: true, ..Change::default() }),
             is_confirmed: true,
             next: 8,
+            is_current: true,
             server: Some(ServerDescription {
                 release: "valkey 9.1.0".parse().ok(),
                 databases: 1,
@@ -379,6 +515,15 @@ mod tests {
             heard: vec![
                 message,
                 Heard::Lapse { database: 3, lapse: Lapse::Evicted, key: b"k".into() },
+                Heard::Notification {
+                    class: Classes(8),
+                    database: 2,
+                    event: b"set".into(),
+                    key: b"k".into(),
+                },
+                Heard::Classes(Classes(12)),
+                Heard::Keys(vec![b"a".into(), Vec::new()]),
+                Heard::AllKeys,
                 Heard::Gap,
             ],
         };
@@ -387,5 +532,20 @@ mod tests {
         line(&mut bytes, "LATER", &[1], &[]);
         assert_eq!(News::decode(&bytes), Some(news));
         assert_eq!(News::decode(b""), None);
+    }
+
+    #[test]
+    fn gateway_passes_on_no_edit_but_that_of_the_classes() {
+        for checked_rights in [None, Some(CheckedRights { user: b"ann".into(), rights: 7 })] {
+            let request = SetClasses { value: "Egx".into(), checked_rights };
+            let (words, mut edit) = (request.encode(), request.edit());
+            assert_eq!(
+                SetClasses::decode(&Vec::from_iter(words.iter().map(Vec::as_slice))).as_ref(),
+                Some(&request)
+            );
+            assert_eq!(SetClasses::of_edit(&edit), Some(request));
+            edit.items.settings.insert("maxmemory".into(), "1".into());
+            assert_eq!(SetClasses::of_edit(&edit), None);
+        }
     }
 }

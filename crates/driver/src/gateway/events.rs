@@ -3,11 +3,11 @@
 use super::probe::{self, ProbeFailure};
 use crate::link::client::CallError;
 use crate::link::{BatchOutcome, Forwarded};
-use crate::model::bridge::{ToLinks, ToMain};
+use crate::model::bridge::{Ticket, ToLinks, ToMain};
 use crate::model::receipts::Logged;
 use crate::model::settings::Settings;
 use crate::model::status::Status;
-use crate::model::tap::{self, Listens, News, Question};
+use crate::model::tap::{self, Interest, Listens, News, Question, SetClasses};
 use crate::resp::Reply;
 use std::sync::Arc;
 
@@ -18,6 +18,10 @@ pub struct View<'a> {
     pub settings: &'a Settings,
     /// What the server's subscribers may want.
     pub listens: Listens,
+    /// What its clients want to know of writes.
+    pub interest: Interest,
+    /// The last barrier that its main thread has asked for.
+    pub barrier: u64,
     /// The origin in the names of this server's batches.
     pub origin: u64,
 }
@@ -27,7 +31,7 @@ pub struct View<'a> {
 pub enum Line {
     /// Waits for news of the log.
     Tap,
-    /// Confirms logins, which cannot wait behind that.
+    /// Confirms logins and barriers, and makes the other calls that cannot wait behind that.
     Logins,
 }
 
@@ -39,6 +43,8 @@ pub struct Call {
     pub number: u64,
     pub address: String,
     pub question: Question,
+    /// This is sent in place of the question, and the call ends with [`Event::ClassesSet`].
+    pub set_classes: Option<SetClasses>,
     /// The time to connect, to log in, and for the answer beyond the question's own `wait_us`.
     pub timeout_us: u64,
     /// The call is made only when the main thread has taken all that it was told so far.
@@ -75,6 +81,12 @@ pub enum Event {
     Answered { number: u64, result: Result<Answer, CallError> },
     /// The main thread wants the logins so far confirmed, under this number.
     ConfirmLogins(u64),
+    /// The [`View`] has another interest or barrier.
+    WantsChanged,
+    /// A client sets the cluster's `notify-keyspace-events`.
+    SetClasses(Ticket, SetClasses),
+    /// The [`Call`] for that has ended.
+    ClassesSet { number: u64, result: Result<Reply, CallError> },
     /// A probe of the leader has ended.
     Probed { number: u64, result: Result<(), ProbeFailure> },
     /// The leader has answered a client's batch.

@@ -8,12 +8,13 @@ use crate::consensus::{Index, NodeId};
 use crate::limits::Secret;
 use crate::link::PeerIdentity;
 use crate::model::bridge::ToMain;
+use crate::model::notifications::Classes;
 use crate::model::receipts::Logged;
 use crate::model::server_description::ServerDescription;
 use crate::model::settings::check_cluster_name;
 use crate::model::shared_config::{ToServer, SWITCH};
 use crate::model::status::{GatewayStatus, State, Status};
-use crate::model::tap::{self, Leader, Listens, News, Outline, Question, SecretNews};
+use crate::model::tap::{self, Heard, Interest, Leader, Listens, News, Outline, Question, SecretNews};
 
 /// A gateway is no node. Its links need an id all the same, which no proof includes.
 const NO_NODE: NodeId = NodeId::MAX;
@@ -25,6 +26,8 @@ pub struct Effects {
     pub identity: Option<PeerIdentity>,
     pub to_main: Vec<ToMain>,
     pub logged: Vec<Logged>,
+    /// The caches hear of all entries that the member has had at the time of its answer.
+    pub is_current: bool,
 }
 
 /// Why an answer is of no use.
@@ -47,10 +50,14 @@ pub struct Knowledge {
     leader_changes: u64,
     failed: Vec<NodeId>,
     server: Option<ServerDescription>,
+    /// The last answer was without [`Outline::tells_writes`].
+    hears_no_writes: bool,
+    /// The entries so far end within a turn of the leader, whose notifications come with its last entry.
+    is_split: bool,
 }
 
 impl Knowledge {
-    /// The next question, but for its `origin`, `listens` and `wait_us`.
+    /// The next question, but for its `origin`, `listens`, `interest` and `wait_us`.
     pub fn question(&self) -> Question {
         let secret = self.cluster.as_ref().map_or(0, |(.., secret)| tap::name_of(secret));
         Question {
@@ -59,6 +66,24 @@ impl Knowledge {
             users: self.users,
             takes_partial_users: true,
             ..Question::default()
+        }
+    }
+
+    /// The first entry that the main thread has not been told of.
+    pub fn next(&self) -> Index {
+        self.next
+    }
+
+    pub fn hears_no_writes(&self) -> bool {
+        self.hears_no_writes
+    }
+
+    /// The part of `interest` that is worth asking for.
+    pub fn served(&self, interest: Interest) -> Interest {
+        if self.hears_no_writes {
+            Interest::default()
+        } else {
+            interest
         }
     }
 
@@ -93,8 +118,14 @@ impl Knowledge {
         Some(ToMain::Sharing(ToServer::Apply(users.into())))
     }
 
-    /// Takes an answer that has passed [`Knowledge::check`]. `listens` is what the subscribers want now.
-    pub fn take(&mut self, asked: &Question, mut news: News, listens: Listens) -> Effects {
+    /// Takes an answer that has passed [`Knowledge::check`]. `listens` and `interest` are what the clients want now.
+    pub fn take(
+        &mut self,
+        asked: &Question,
+        mut news: News,
+        listens: Listens,
+        interest: Interest,
+    ) -> Effects {
         let mut effects = Effects::default();
         if let SecretNews::Is(secret) = news.secret {
             let cluster_id = news.outline.cluster_id.clone();
@@ -108,10 +139,13 @@ impl Knowledge {
         effects.to_main.extend(self.take_users(&mut news));
         // A6: a gateway begins at the end of the log, so earlier subscribers have missed what was published meanwhile.
         if self.next == 0 && news.next > 0 && listens > Listens::Nothing {
-            news.heard.push(tap::Heard::Gap);
+            news.heard.push(Heard::Gap);
         }
-        // A6: these entries are asked for again, with their messages.
-        if asked.listens >= listens || self.next == 0 {
+        self.hears_no_writes = !news.outline.tells_writes;
+        // A6, A7, A8: these entries are asked for again, with their messages, keys and notifications.
+        if asked.listens >= listens && asked.interest.covers(self.served(interest)) || self.next == 0 {
+            effects.is_current = news.is_current && !self.hears_no_writes;
+            self.add_gaps(&mut news, interest);
             self.next = news.next;
             effects.logged = news.logged;
             effects.to_main.extend((!news.heard.is_empty()).then_some(ToMain::Heard(news.heard)));
@@ -126,6 +160,24 @@ impl Knowledge {
             effects.to_main.push(ToMain::LeaderChanged);
         }
         effects
+    }
+
+    /// Tells the caches (A7) and the subscribers of notifications (A8) what the answer may lack.
+    fn add_gaps(&mut self, news: &mut News, interest: Interest) {
+        let mut lacks_record = self.hears_no_writes;
+        for logged in &news.logged {
+            match logged {
+                Logged::Split { is_over, .. } => self.is_split = !is_over,
+                Logged::Term(_) | Logged::Gap => lacks_record |= std::mem::take(&mut self.is_split),
+                Logged::Receipt(_) => {}
+            }
+        }
+        if interest.classes.is_some() && lacks_record {
+            news.heard.insert(0, Heard::Classes(Classes::NONE));
+        }
+        if interest.keys && (self.hears_no_writes || self.next == 0 || news.heard.contains(&Heard::Gap)) {
+            news.heard.push(Heard::AllKeys);
+        }
     }
 
     fn take_outline(&mut self, Outline { leader, members, .. }: Outline) {
@@ -159,6 +211,7 @@ impl Knowledge {
             gateway: Some(GatewayStatus {
                 failed: self.failed.clone(),
                 server: self.server.clone(),
+                hears_no_writes: self.hears_no_writes,
                 ..gateway
             }),
             ..Status::default()
@@ -170,7 +223,6 @@ impl Knowledge {
 mod tests {
     use super::*;
     use crate::model::shared_config::Change;
-    use crate::model::tap::Heard;
 
     fn news(term: u64, users: u64, next: Index) -> News {
         let leader = Some(Leader { term, id: term, address: format!("a:{term}"), gives_receipts: true });
@@ -183,7 +235,7 @@ mod tests {
         let mut knowledge = Knowledge::default();
         let asked = knowledge.question();
         assert_eq!(
-            knowledge.take(&asked, news(5, 3, 0), Listens::Nothing).to_main,
+            knowledge.take(&asked, news(5, 3, 0), Listens::Nothing, Interest::default()).to_main,
             [],
             "nothing counts without the secret"
         );
@@ -191,6 +243,7 @@ mod tests {
             &asked,
             News { secret: SecretNews::Is([1; 32]), ..news(5, 3, 10) },
             Listens::Messages,
+            Interest::default(),
         );
         assert!(matches!(effects.to_main[..], [ToMain::Sharing(_), ToMain::Heard(_), ToMain::LeaderChanged]));
         assert_eq!((effects.identity.unwrap().secret, knowledge.question().next), ([1; 32], 10));
@@ -201,7 +254,12 @@ mod tests {
     fn a_member_that_lags_brings_no_former_leader_or_user_back() {
         let mut knowledge = begun();
         assert!(!knowledge.is_sound(&news(4, 2, 10).outline) && knowledge.is_sound(&news(5, 2, 10).outline));
-        assert_eq!(knowledge.take(&knowledge.question(), news(4, 2, 10), Listens::Nothing).to_main, []);
+        assert_eq!(
+            knowledge
+                .take(&knowledge.question(), news(4, 2, 10), Listens::Nothing, Interest::default())
+                .to_main,
+            []
+        );
         let status = knowledge.status(GatewayStatus::default(), 0);
         assert_eq!((status.term, status.leader_id, knowledge.question().users), (5, Some(5), 3));
     }
@@ -209,11 +267,15 @@ mod tests {
     #[test]
     fn entries_are_asked_for_again_when_the_first_subscriber_has_come_meanwhile() {
         let mut knowledge = begun();
-        knowledge.take(&knowledge.question(), news(5, 3, 20), Listens::Messages);
+        knowledge.take(&knowledge.question(), news(5, 3, 20), Listens::Messages, Interest::default());
         assert_eq!(knowledge.question().next, 10);
         let asked = Question { listens: Listens::Messages, ..knowledge.question() };
-        let effects =
-            knowledge.take(&asked, News { heard: vec![Heard::Gap], ..news(5, 3, 20) }, Listens::Messages);
+        let effects = knowledge.take(
+            &asked,
+            News { heard: vec![Heard::Gap], ..news(5, 3, 20) },
+            Listens::Messages,
+            Interest::default(),
+        );
         assert_eq!((effects.to_main, knowledge.question().next), (vec![ToMain::Heard(vec![Heard::Gap])], 20));
     }
 
@@ -221,7 +283,7 @@ mod tests {
     fn subscribers_from_before_the_first_contact_are_disconnected() {
         for (listens, is_gap) in [(Listens::Nothing, false), (Listens::Messages, true)] {
             let mut knowledge = Knowledge { next: 0, ..begun() };
-            let effects = knowledge.take(&knowledge.question(), news(5, 3, 20), listens);
+            let effects = knowledge.take(&knowledge.question(), news(5, 3, 20), listens, Interest::default());
             assert_eq!(effects.to_main.contains(&ToMain::Heard(vec![Heard::Gap])), is_gap);
         }
     }

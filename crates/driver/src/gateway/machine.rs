@@ -4,22 +4,27 @@
 //!
 //! 1. The first event is [`Event::Start`], and an [`Event::Tick`] follows at each [`Machine::deadline_us`].
 //! 2. The effects of a step are carried out in their order, and before those of the next step.
-//! 3. Each [`Call`] ends with an [`Event::Answered`], unless its line is closed first. Late answers are ignored.
+//! 3. Each [`Call`] ends with an [`Event::Answered`] or [`Event::ClassesSet`], unless its line is closed first. Late
+//!    answers are ignored.
 //! 4. Each report of the forwarding links is passed in by [`Event::of_forwarded`].
+//! 5. [`Event::WantsChanged`] follows each change of [`View::interest`] and [`View::barrier`].
 //!
 //! A line has one call at a time, and is closed before a call to another address.
 
+use super::caches::Caches;
 use super::events::{Answer, Call, Effect, Event, Line, View};
 use super::knowledge::{Foreign, Knowledge};
 use super::probe::Prober;
 use super::problem::Problem;
 use super::route::Route;
+use super::setting::SettingChanges;
 use crate::link::client::CallError;
 use crate::model::address;
 use crate::model::bridge::{ToLinks, ToMain};
 use crate::model::shared_config::ToServer;
 use crate::model::status::GatewayStatus;
-use crate::model::tap::{Question, SecretNews};
+use crate::model::tap::{Interest, Question, SecretNews};
+use crate::resp::Reply;
 use std::collections::BTreeMap;
 
 /// The time for an answer doubles with each round in which the members were too slow for it, up to so many times.
@@ -45,13 +50,22 @@ struct Tap {
     call: Option<(u64, Question)>,
 }
 
+/// The call under way on [`Line::Logins`].
+struct LoginsCall {
+    number: u64,
+    /// The main thread's request for logins that it confirms, and the last barrier that it gets a read index for.
+    logins: Option<u64>,
+    barrier: Option<u64>,
+}
+
 /// The state of [`Line::Logins`].
 #[derive(Default)]
 struct Logins {
     /// The main thread's last request, until it is confirmed.
     wanted: Option<u64>,
-    /// The number of the call under way, and the request that it confirms.
-    call: Option<(u64, u64)>,
+    call: Option<LoginsCall>,
+    /// The question that waits on the tap line asks for less than the clients want now. A call on this line ends its wait.
+    must_end_wait: bool,
     pause_until_us: u64,
     /// When the connection is closed, if it is open and idle.
     close_at_us: Option<u64>,
@@ -71,6 +85,8 @@ pub struct Machine {
     /// How often the timeout of the next `tap` is doubled.
     doublings: usize,
     logins: Logins,
+    caches: Caches,
+    setting_changes: SettingChanges,
     /// What the tap line has found. [`Machine::publish`] adds the other obstacles.
     status: GatewayStatus,
     /// The last problem of each member and seed since a sound answer.
@@ -95,6 +111,8 @@ impl Machine {
             connect_at_us: 0,
             doublings: 0,
             logins: Logins::default(),
+            caches: Caches::default(),
+            setting_changes: SettingChanges::default(),
             status: GatewayStatus { obstacle: "no member has answered yet".into(), ..Default::default() },
             problems: BTreeMap::new(),
             search_until_us: None,
@@ -111,9 +129,13 @@ impl Machine {
         match event {
             // No login counts before a member has said whether the cluster has users.
             Event::Start => self.effects.push(Effect::TellMain(ToMain::Sharing(ToServer::Expect))),
-            Event::Tick => {}
+            Event::Tick | Event::WantsChanged => {}
             Event::Answered { number, result } => self.on_answered(view, number, result),
             Event::ConfirmLogins(request) => self.logins.wanted = Some(request),
+            Event::SetClasses(ticket, request) => {
+                self.setting_changes.push(ticket, request, view.now_us + change_timeout_us(view))
+            }
+            Event::ClassesSet { number, result } => self.on_classes_set(view, number, result),
             Event::Probed { number, result } => {
                 self.prober.on_result(number, result, view.now_us, &mut self.effects)
             }
@@ -121,6 +143,8 @@ impl Machine {
             Event::BatchFailed => self.prober.on_batch_failed(),
         }
         self.advance_tap(view);
+        self.caches.advance(view, self.knowledge.next(), &mut self.effects);
+        self.setting_changes.advance(view.now_us, self.knowledge.hears_no_writes(), &mut self.effects);
         self.advance_logins(view);
         self.prober.advance(view, &mut self.effects);
         if may_change_status {
@@ -134,7 +158,9 @@ impl Machine {
         let is_unpublished = |at_us: &u64| *at_us > self.published_us;
         let deadlines = [
             self.tap.is_none().then_some(self.connect_at_us),
-            self.logins_to_confirm().map(|_| self.logins.pause_until_us),
+            self.needs_logins_call().then_some(self.logins.pause_until_us),
+            Some(self.caches.deadline_us()),
+            Some(self.setting_changes.deadline_us()),
             self.logins.close_at_us,
             self.logins.obstacle.as_ref().map(|(at_us, _)| *at_us).filter(is_unpublished),
             self.search_until_us.filter(is_unpublished),
@@ -143,8 +169,8 @@ impl Machine {
     }
 
     fn on_answered(&mut self, view: &View, number: u64, result: Result<Answer, CallError>) {
-        if let Some((_, request)) = self.logins.call.take_if(|call| call.0 == number) {
-            return self.on_logins_answered(view, request, result);
+        if let Some(call) = self.logins.call.take_if(|call| call.number == number) {
+            return self.on_logins_answered(view, call, result);
         }
         let Some(tap) = &mut self.tap else { return };
         let Some((_, asked)) = tap.call.take_if(|call| call.0 == number) else { return };
@@ -157,22 +183,21 @@ impl Machine {
         }
     }
 
-    fn call(&mut self, line: Line, address: String, question: Question, timeout_us: u64) -> u64 {
+    fn new_call(&mut self, line: Line, address: String, question: Question, timeout_us: u64) -> Call {
         let awaits_main_thread = line == Line::Tap && self.window_bytes >= WINDOW_BYTES;
         if awaits_main_thread {
             self.window_bytes = 0;
         }
         self.last_call += 1;
-        let number = self.last_call;
-        self.effects.push(Effect::Call(Call {
+        Call {
             line,
-            number,
+            number: self.last_call,
             address,
             question,
+            set_classes: None,
             timeout_us,
             awaits_main_thread,
-        }));
-        number
+        }
     }
 
     fn publish(&mut self, view: &View) {
@@ -217,12 +242,14 @@ impl Machine {
         let question = Question {
             origin: view.origin,
             listens: view.listens,
+            interest: self.knowledge.served(view.interest),
             // The secret takes a round trip to the leader, however far away that is.
             wait_us: wait_us.max(tap.timeout_us / 4),
             ..self.knowledge.question()
         };
-        let number = self.call(Line::Tap, tap.address.clone(), question, tap.timeout_us);
-        self.tap = Some(Tap { call: Some((number, question)), called_at_us: view.now_us, ..tap });
+        let call = self.new_call(Line::Tap, tap.address.clone(), question, tap.timeout_us);
+        self.tap = Some(Tap { call: Some((call.number, question)), called_at_us: view.now_us, ..tap });
+        self.effects.push(Effect::Call(call));
     }
 
     fn take_news(
@@ -237,7 +264,10 @@ impl Machine {
         let (outline, needs_login) = (news.outline.clone(), news.secret == SecretNews::NeedsLogin);
         let has_secret = self.knowledge.has_cluster() || matches!(news.secret, SecretNews::Is(_));
         let is_sound = self.knowledge.is_sound(&outline) && has_secret;
-        let learned = self.knowledge.take(asked, *news, view.listens);
+        let learned = self.knowledge.take(asked, *news, view.listens, view.interest);
+        if let Some(tap) = self.tap.as_ref().filter(|_| is_sound && learned.is_current) {
+            self.caches.on_proof(tap.called_at_us);
+        }
         self.window_bytes += bytes;
         if is_sound {
             if self.status.member != address {
@@ -328,18 +358,41 @@ impl Machine {
 
 /// The line for logins.
 impl Machine {
-    /// The request that needs a call, if there is a member to ask.
-    fn logins_to_confirm(&self) -> Option<u64> {
-        self.logins.wanted.filter(|_| self.logins.call.is_none() && !self.status.member.is_empty())
+    /// Whether something needs a call, the line is free, and there is a member to ask.
+    fn needs_logins_call(&self) -> bool {
+        let is_needed = self.logins.wanted.is_some()
+            // Only a call that succeeds makes the gateway ready again.
+            || self.logins.obstacle.is_some()
+            || self.logins.must_end_wait
+            || self.barrier_to_confirm().is_some()
+            || self.setting_changes.needs_call();
+        is_needed && self.logins.call.is_none() && !self.status.member.is_empty()
+    }
+
+    fn barrier_to_confirm(&self) -> Option<u64> {
+        self.caches.barrier_without_index().filter(|_| !self.knowledge.hears_no_writes())
     }
 
     fn advance_logins(&mut self, view: &View) {
-        if let Some(request) = self.logins_to_confirm().filter(|_| view.now_us >= self.logins.pause_until_us)
-        {
+        let interest = self.knowledge.served(view.interest);
+        self.logins.must_end_wait = self.tap.as_ref().is_some_and(|tap| {
+            tap.call.is_some_and(|(_, asked)| !asked.interest.covers(interest))
+                && tap.address == self.status.member
+        });
+        if self.needs_logins_call() && view.now_us >= self.logins.pause_until_us {
             let wait_us = view.settings.election_timeout_ms * 2000;
-            let question = Question { confirms: true, wait_us, ..self.knowledge.question() };
-            let number = self.call(Line::Logins, self.status.member.clone(), question, wait_us);
-            (self.logins.call, self.logins.close_at_us) = (Some((number, request)), None);
+            let origin = if interest == Interest::default() { 0 } else { view.origin };
+            let question =
+                Question { origin, confirms: true, wait_us, interest, ..self.knowledge.question() };
+            let mut call = self.new_call(Line::Logins, self.status.member.clone(), question, wait_us);
+            call.set_classes = self.setting_changes.take_next();
+            if call.set_classes.is_some() {
+                call.timeout_us = change_timeout_us(view);
+            }
+            let (number, logins, barrier) = (call.number, self.logins.wanted, self.barrier_to_confirm());
+            (self.logins.call, self.logins.close_at_us) =
+                (Some(LoginsCall { number, logins, barrier }), None);
+            self.effects.push(Effect::Call(call));
         } else if self.logins.close_at_us.is_some_and(|at_us| view.now_us >= at_us) {
             self.close_logins();
         }
@@ -348,23 +401,39 @@ impl Machine {
     fn close_logins(&mut self) {
         (self.logins.call, self.logins.close_at_us) = (None, None);
         self.effects.push(Effect::Close(Line::Logins));
+        self.setting_changes.conclude(&mut self.effects);
     }
 
-    fn on_logins_answered(&mut self, view: &View, request: u64, result: Result<Answer, CallError>) {
+    fn on_classes_set(&mut self, view: &View, number: u64, result: Result<Reply, CallError>) {
+        if self.logins.call.take_if(|call| call.number == number).is_some() {
+            self.setting_changes.on_reply(&result);
+            self.logins.close_at_us = Some(view.now_us + LOGINS_IDLE_US);
+            if let Err(error) = result {
+                self.on_logins_failed(view, Problem::Lost(error));
+            }
+        }
+    }
+
+    fn on_logins_answered(&mut self, view: &View, call: LoginsCall, result: Result<Answer, CallError>) {
         let outcome = result.map_err(Problem::Lost).and_then(|Answer { mut news, .. }| {
             self.knowledge.check(&news.outline, "").map_err(Problem::Foreign)?;
             self.effects.extend(self.knowledge.take_users(&mut news).map(Effect::TellMain));
+            if let Some(barrier) = call.barrier.filter(|_| news.is_confirmed && news.outline.tells_writes) {
+                self.caches.on_index(barrier, news.next);
+            }
             news.is_confirmed.then_some(()).ok_or(Problem::LoginUnconfirmed)
         });
         if let Err(problem) = outcome {
             return self.on_logins_failed(view, problem);
         }
         (self.logins.failures, self.logins.close_at_us) = (0, Some(view.now_us + LOGINS_IDLE_US));
-        self.logins.wanted.take_if(|last| *last == request);
+        self.logins.wanted.take_if(|last| Some(*last) == call.logins);
         if self.logins.obstacle.take().is_some() {
             self.publish(view);
         }
-        self.effects.push(Effect::TellMain(ToMain::Sharing(ToServer::Confirmed(request))));
+        let confirmed = call.logins.map(|request| ToMain::Sharing(ToServer::Confirmed(request)));
+        self.effects.extend(confirmed.map(Effect::TellMain));
+        self.setting_changes.conclude(&mut self.effects);
     }
 
     fn on_logins_failed(&mut self, view: &View, problem: Problem) {
@@ -383,6 +452,11 @@ impl Machine {
             self.on_problem(view, problem);
         }
     }
+}
+
+/// How long a change of a setting waits for a member, and then for the cluster.
+fn change_timeout_us(view: &View) -> u64 {
+    (view.settings.leader_wait_ms + SEARCH_TIMEOUTS * view.settings.election_timeout_ms) * 1000
 }
 
 fn end_of_search_us(view: &View) -> u64 {

@@ -5,13 +5,16 @@
 //!   main thread          raft thread                              the cluster
 //!    a command ---------> forwarding links -----------------------> the leader's server
 //!    leader, users, messages, receipts <---- thread raft-tap <----- a member, by RAFT.TAP with the next index
-//!    a login is confirmed <--------------- thread raft-logins <---- the same member, after a read index
+//!    changed keys, notifications <-----------'
+//!    a login or barrier is confirmed <---- thread raft-logins <---- the same member, after a read index
 //! ```
 //!
 //! | file | job |
 //! |---|---|
 //! | `machine.rs`, `events.rs` | the state machine that makes all decisions |
 //! | `knowledge.rs` | what an answer changes |
+//! | `caches.rs` | when all keys are invalidated, and when a write has reached the caches |
+//! | `setting.rs` | `CONFIG SET notify-keyspace-events` |
 //! | `route.rs` | which member to ask |
 //! | `problem.rs` | why a member cannot be used |
 //! | `probe.rs` | whether the leader would serve a command |
@@ -19,6 +22,7 @@
 //!
 //! `node/timeline/taps.rs` is the member's side.
 
+mod caches;
 mod events;
 mod knowledge;
 mod machine;
@@ -26,10 +30,11 @@ mod probe;
 mod problem;
 mod route;
 mod runtime;
+mod setting;
 #[cfg(test)]
 mod tests;
 
 pub use events::{Answer, Call, Effect, Event, Line, View};
 pub use machine::Machine;
 pub use probe::{ProbeFailure, PROBE_CONNECTION};
-pub use runtime::Gateway;
+pub use runtime::{Gateway, Wants};

@@ -3,12 +3,13 @@
 use super::{Answer, Call, Effect, Event, Line, Machine, View};
 use crate::link::client::{CallError, Client, Connection, Transport};
 use crate::link::Forwarded;
-use crate::model::bridge::{self, Bridge, ToMain, ToNode};
+use crate::model::bridge::{self, AdminRequest, Bridge, ToMain, ToNode};
 use crate::model::clock;
 use crate::model::errors::GATEWAY;
 use crate::model::settings::Settings;
 use crate::model::shared_config::FromServer;
-use crate::model::tap::{self, Listens};
+use crate::model::tap::{self, Interest, Listens, SetClasses};
+use crate::resp::Reply;
 use crate::threads;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -57,6 +58,14 @@ impl Worker {
     }
 }
 
+/// The part of the [`View`] that the main thread gives.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Wants {
+    pub listens: Listens,
+    pub interest: Interest,
+    pub barrier: u64,
+}
+
 pub struct Gateway {
     bridge: Arc<Bridge>,
     settings: fn() -> Arc<Settings>,
@@ -66,7 +75,7 @@ pub struct Gateway {
     /// One for each [`Line`].
     workers: [Worker; 2],
     /// Apart from `machine`, which the main thread must not wait for.
-    listens: Mutex<Listens>,
+    wants: Mutex<Wants>,
 }
 
 impl Gateway {
@@ -80,7 +89,7 @@ impl Gateway {
             machine: Mutex::new(Machine::new(origin)),
             has_earlier_deadline: Condvar::new(),
             workers: Default::default(),
-            listens: Mutex::default(),
+            wants: Mutex::default(),
         });
         gateway.step(Event::Start);
         let (tapping, confirming, timing) = (gateway.clone(), gateway.clone(), gateway.clone());
@@ -90,17 +99,23 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// Says what the server's subscribers may want. Call it before the server answers a subscription (A6).
-    pub fn set_listens(&self, listens: Listens) {
-        *self.listens.lock().expect(NO_PANIC) = listens;
+    /// Call this before the server answers a subscription (A6) or `CLIENT TRACKING` (A7).
+    pub fn set_wants(&self, wants: Wants) {
+        *self.wants.lock().expect(NO_PANIC) = wants;
+        self.bridge.tell_raft(ToNode::GatewayWantsChanged);
     }
 
     /// Takes what the main thread would ask of a node. Returns `false` if the request is handled as without a node.
     pub fn on_request(&self, request: &ToNode) -> bool {
         match request {
             ToNode::Sharing(FromServer::Confirm(request)) => self.step(Event::ConfirmLogins(*request)),
-            ToNode::Admin { ticket, .. } => {
-                self.bridge.answer(*ticket, bridge::Answer::Refused(GATEWAY.into()))
+            ToNode::GatewayWantsChanged => self.step(Event::WantsChanged),
+            ToNode::Admin { ticket, request } => {
+                let edit = if let AdminRequest::Edit(edit) = request { Some(edit) } else { None };
+                match edit.and_then(SetClasses::of_edit) {
+                    Some(request) => self.step(Event::SetClasses(*ticket, request)),
+                    None => self.bridge.answer(*ticket, bridge::Answer::Refused(GATEWAY.into())),
+                }
             }
             _ => return false,
         }
@@ -119,11 +134,10 @@ impl Gateway {
     fn step(&self, event: Event) {
         let settings = (self.settings)();
         let mut machine = self.machine.lock().expect(NO_PANIC);
-        let (listens, origin) = (*self.listens.lock().expect(NO_PANIC), self.bridge.receipts.origin());
-        let deadline_us = machine.deadline_us();
-        for effect in
-            machine.step(&View { now_us: clock::now_us(), settings: &settings, listens, origin }, event)
-        {
+        let Wants { listens, interest, barrier } = *self.wants.lock().expect(NO_PANIC);
+        let (origin, deadline_us) = (self.bridge.receipts.origin(), machine.deadline_us());
+        let view = View { now_us: clock::now_us(), settings: &settings, listens, interest, barrier, origin };
+        for effect in machine.step(&view, event) {
             match effect {
                 Effect::Call(call) => self.workers[call.line as usize].call(call),
                 Effect::Close(line) => self.workers[line as usize].close(),
@@ -155,13 +169,16 @@ impl Gateway {
                 connection = None;
             }
             if let Some(call) = call {
-                let result = self.call(&mut connection, &call);
-                self.step(Event::Answered { number: call.number, result });
+                let (number, result) = (call.number, self.call(&mut connection, &call));
+                self.step(match call.set_classes {
+                    Some(_) => Event::ClassesSet { number, result },
+                    None => Event::Answered { number, result: result.and_then(|it| Answer::of_reply(&it)) },
+                });
             }
         }
     }
 
-    fn call(&self, connection: &mut Option<Connection>, call: &Call) -> Result<Answer, CallError> {
+    fn call(&self, connection: &mut Option<Connection>, call: &Call) -> Result<Reply, CallError> {
         if call.awaits_main_thread {
             self.await_main_thread();
         }
@@ -170,12 +187,13 @@ impl Gateway {
             Some(connection) => connection,
             None => connection.insert(self.client(timeout)?.connect_and_log_in(&call.address)?),
         };
-        let arguments = call.question.encode();
-        let words = [tap::COMMAND].into_iter().chain(arguments.iter().map(String::as_str)).map(str::as_bytes);
+        let of_question = || call.question.encode().map(String::into_bytes).into();
+        let arguments = call.set_classes.as_ref().map_or_else(of_question, SetClasses::encode);
+        let words = [tap::COMMAND.as_bytes()].into_iter().chain(arguments.iter().map(Vec::as_slice));
         connection.send(&words.collect::<Vec<_>>(), timeout)?;
         let is_wanted = || self.workers[call.line as usize].wanted.load(Ordering::SeqCst) == call.number;
         let timeout = timeout + Duration::from_micros(call.question.wait_us);
-        Answer::of_reply(&connection.receive(timeout, POLL[call.line as usize], &is_wanted)?)
+        connection.receive(timeout, POLL[call.line as usize], &is_wanted)
     }
 
     fn client(&self, timeout: Duration) -> Result<Client, CallError> {

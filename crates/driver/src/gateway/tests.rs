@@ -1,14 +1,18 @@
 //! Tests of the state machine, with this file as the members and the clock.
 
+use super::caches::{MAX_BARRIER_US, MAX_STALE_US};
 use super::machine::{LOGINS_IDLE_US, WINDOW_BYTES};
 use super::probe::PERIOD_US;
 use super::*;
 use crate::link::client::{CallError, Cause};
-use crate::model::bridge::{ToLinks, ToMain};
+use crate::model::bridge::{self, ToLinks, ToMain};
+use crate::model::notifications::Classes;
+use crate::model::receipts::Logged;
 use crate::model::settings::Settings;
 use crate::model::shared_config::ToServer;
 use crate::model::status::GatewayStatus;
-use crate::model::tap::{Leader, Listens, Member, News, Outline, SecretNews};
+use crate::model::tap::{Heard, Interest, Leader, Listens, Member, News, Outline, SecretNews, SetClasses};
+use crate::resp::Reply;
 use std::collections::BTreeMap;
 
 struct Driven {
@@ -20,6 +24,10 @@ struct Driven {
     probe: Option<u64>,
     status: GatewayStatus,
     confirmed: Vec<u64>,
+    interest: Interest,
+    barrier: u64,
+    /// What the main thread was told for its caches and subscribers, and for its administrators.
+    told: Vec<ToMain>,
 }
 
 /// An answer of node 2, while node 1 leads in `term`.
@@ -29,6 +37,7 @@ fn news(term: u64) -> News {
         id: 2,
         is_fit: true,
         takes_commands: true,
+        tells_writes: true,
         leader: Some(Leader { term, id: 1, address: "n:1".into(), gives_receipts: true }),
         members: (1..=3).map(member).collect(),
         ..Outline::default()
@@ -46,6 +55,9 @@ impl Driven {
             probe: None,
             status: GatewayStatus::default(),
             confirmed: Vec::new(),
+            interest: Interest::default(),
+            barrier: 0,
+            told: Vec::new(),
         };
         gateway.step(Event::Start);
         gateway
@@ -60,8 +72,15 @@ impl Driven {
     }
 
     fn step(&mut self, event: Event) {
-        let view =
-            View { now_us: self.now_us, settings: &self.settings, listens: Listens::Nothing, origin: 9 };
+        let Driven { now_us, interest, barrier, .. } = *self;
+        let view = View {
+            now_us,
+            settings: &self.settings,
+            listens: Listens::Nothing,
+            interest,
+            barrier,
+            origin: 9,
+        };
         for effect in self.machine.step(&view, event) {
             match effect {
                 Effect::Call(call) => {
@@ -77,6 +96,9 @@ impl Driven {
                 Effect::TellMain(ToMain::Sharing(ToServer::Confirmed(request))) => {
                     self.confirmed.push(request)
                 }
+                Effect::TellMain(
+                    it @ (ToMain::Heard(_) | ToMain::BarrierPassed(_) | ToMain::Answer { .. }),
+                ) => self.told.push(it),
                 _ => {}
             }
         }
@@ -245,4 +267,157 @@ fn timeout_doubles_only_if_half_of_the_members_time_out() {
         }
         assert_eq!(gateway.calls[&Line::Tap].timeout_us, factor * usual_us, "{silent:?} are silent");
     }
+}
+
+const KEYS: Interest = Interest { keys: true, classes: None, awaits_record: false };
+
+fn changed(key: &str) -> Vec<Heard> {
+    vec![Heard::Keys(vec![key.into()])]
+}
+
+fn all_keys() -> ToMain {
+    ToMain::Heard(vec![Heard::AllKeys])
+}
+
+impl Driven {
+    /// A gateway whose question has this interest.
+    fn interested(interest: Interest) -> Driven {
+        let mut gateway = Driven::ready();
+        gateway.interest = interest;
+        gateway.step(Event::WantsChanged);
+        gateway.answer(Line::Tap, news(1));
+        gateway.answer(Line::Logins, news(1));
+        gateway
+    }
+
+    fn ask_for_barrier(&mut self) {
+        self.barrier += 1;
+        self.step(Event::WantsChanged);
+    }
+
+    fn take_told(&mut self) -> Vec<ToMain> {
+        std::mem::take(&mut self.told)
+    }
+}
+
+#[test]
+fn first_cache_ends_the_question_under_way_and_its_entries_are_asked_for_again() {
+    let mut gateway = Driven::ready();
+    assert!(!gateway.calls.contains_key(&Line::Logins));
+    gateway.interest = KEYS;
+    gateway.step(Event::WantsChanged);
+    let ending = gateway.calls[&Line::Logins].question;
+    assert_eq!((ending.origin, ending.confirms, ending.interest), (9, true, KEYS));
+    gateway.answer(Line::Tap, News { next: 5, ..news(1) });
+    let question = gateway.calls[&Line::Tap].question;
+    assert_eq!((question.next, question.interest), (1, KEYS));
+    let number = gateway.calls[&Line::Logins].number;
+    gateway.answer(Line::Logins, news(1));
+    assert_eq!((gateway.calls[&Line::Logins].number, gateway.take_told()), (number, vec![]));
+}
+
+#[test]
+fn all_keys_are_invalidated_each_second_without_a_proof() {
+    let current = || News { is_current: true, ..news(1) };
+    let mut unfit = current();
+    unfit.outline.is_fit = false;
+    for (answer, flushes) in [(current(), 0), (news(1), 2), (unfit, 2)] {
+        let mut gateway = Driven::interested(KEYS);
+        for _ in 0..8 {
+            gateway.pass(MAX_STALE_US / 4);
+            gateway.answer(Line::Tap, answer.clone());
+        }
+        assert_eq!(gateway.take_told(), Vec::from_iter((0..flushes).map(|_| all_keys())));
+    }
+}
+
+#[test]
+fn late_answer_proves_nothing_about_the_time_since_its_question() {
+    let mut gateway = Driven::interested(KEYS);
+    gateway.pass(MAX_STALE_US - 1);
+    gateway.answer(Line::Tap, News { is_current: true, ..news(1) });
+    gateway.pass(1);
+    assert_eq!(gateway.take_told(), [all_keys()]);
+}
+
+#[test]
+fn gap_or_member_of_release_0_4_invalidates_all_keys() {
+    let mut gateway = Driven::interested(KEYS);
+    gateway.answer(Line::Tap, News { heard: vec![Heard::Gap], ..news(1) });
+    assert_eq!(gateway.take_told(), [ToMain::Heard(vec![Heard::Gap, Heard::AllKeys])]);
+    let mut old = News { next: 5, ..news(1) };
+    old.outline.tells_writes = false;
+    gateway.answer(Line::Tap, old);
+    assert!(gateway.take_told() == [all_keys()] && gateway.status.hears_no_writes);
+    assert_eq!(gateway.calls[&Line::Tap].question.interest, Interest::default());
+    gateway.answer(Line::Tap, News { next: 9, ..news(1) });
+    assert_eq!((gateway.calls[&Line::Tap].question.next, gateway.status.hears_no_writes), (5, false));
+}
+
+#[test]
+fn barrier_is_passed_behind_the_keys_of_its_read_index() {
+    let mut gateway = Driven::interested(KEYS);
+    gateway.ask_for_barrier();
+    gateway.ask_for_barrier();
+    gateway.answer(Line::Logins, News { next: 7, ..news(1) });
+    gateway.answer(Line::Tap, News { next: 6, heard: changed("a"), ..news(1) });
+    gateway.answer(Line::Tap, News { next: 7, heard: changed("b"), ..news(1) });
+    let expected = [ToMain::Heard(changed("a")), ToMain::Heard(changed("b")), ToMain::BarrierPassed(1)];
+    assert_eq!(gateway.take_told(), expected, "the second barrier is younger than the index");
+    gateway.answer(Line::Logins, News { next: 7, ..news(1) });
+    assert_eq!(gateway.take_told(), [ToMain::BarrierPassed(2)]);
+}
+
+#[test]
+fn barrier_that_no_member_confirms_is_passed_behind_all_keys() {
+    let mut gateway = Driven::interested(KEYS);
+    gateway.ask_for_barrier();
+    gateway.pass(MAX_BARRIER_US - 1);
+    assert_eq!(gateway.take_told(), []);
+    gateway.pass(1);
+    gateway.ask_for_barrier();
+    let expected = [all_keys(), ToMain::BarrierPassed(1), all_keys(), ToMain::BarrierPassed(2)];
+    assert_eq!(gateway.take_told(), expected);
+}
+
+#[test]
+fn failed_call_for_a_barrier_is_repeated_until_one_succeeds() {
+    let mut gateway = Driven::interested(KEYS);
+    gateway.ask_for_barrier();
+    gateway.pass(MAX_BARRIER_US);
+    gateway.fail(Line::Logins, "ERR max number of clients reached");
+    gateway.pass(MAX_BARRIER_US);
+    gateway.answer(Line::Logins, news(1));
+    gateway.pass(4 * gateway.settings.election_timeout_ms * 1000);
+    assert!(!gateway.status.obstacle.contains("logins"), "{:?}", gateway.status);
+}
+
+#[test]
+fn turn_that_its_leader_has_not_finished_lacks_its_notifications() {
+    let split = |is_over| Logged::Split { turn: 3, is_over };
+    let lacks = || vec![ToMain::Heard(vec![Heard::Classes(Classes::NONE)])];
+    for (end, expected) in [(vec![split(true), Logged::Term(2)], vec![]), (vec![Logged::Term(2)], lacks())] {
+        let mut gateway = Driven::interested(Interest { classes: Some(Classes(4)), ..Interest::default() });
+        gateway.answer(Line::Tap, News { logged: vec![split(false)], ..news(1) });
+        gateway.answer(Line::Tap, News { logged: end, ..news(1) });
+        assert_eq!(gateway.take_told(), expected);
+    }
+}
+
+#[test]
+fn change_of_the_classes_is_answered_after_a_question_for_the_settings() {
+    let (mut gateway, request) = (Driven::ready(), SetClasses { value: "Eg".into(), checked_rights: None });
+    (1..=2).for_each(|ticket| gateway.step(Event::SetClasses(ticket, request.clone())));
+    let call = gateway.calls[&Line::Logins].clone();
+    assert_eq!(call.set_classes, Some(request));
+    gateway.step(Event::ClassesSet { number: call.number, result: Ok(Reply::Status("OK".into())) });
+    assert!(gateway.take_told().is_empty() && gateway.calls[&Line::Logins].set_classes.is_none());
+    gateway.answer(Line::Logins, news(1));
+    assert_eq!(gateway.take_told(), [ToMain::Answer { ticket: 1, answer: bridge::Answer::Ok }]);
+    let (number, result) = (gateway.calls[&Line::Logins].number, Err(CallError::transient("no answer")));
+    gateway.step(Event::ClassesSet { number, result });
+    assert!(matches!(
+        gateway.take_told()[..],
+        [ToMain::Answer { ticket: 2, answer: bridge::Answer::Refused(_) }]
+    ));
 }

@@ -24,6 +24,7 @@ impl Node {
                 self.readers.forget(client);
                 self.taps.forget(client);
             }
+            ToNode::GatewayWantsChanged => unreachable!("a gateway has no node"),
             ToNode::Watched(ticket, question) => self.watches.ask(ticket, question),
             ToNode::Vouch(job_token) => self.on_vouch(world, job_token),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),

@@ -245,8 +245,8 @@ impl Simulation {
         let Gateway { process, machine, clock, .. } = running.get_mut(&host).expect("it runs");
         let (bridge, life, now_us) =
             (process.world.bridge.clone(), process.life, clock.local_us(self.queue.now_us()));
-        let view =
-            View { now_us, settings, listens: subscribers.listens(host), origin: bridge.receipts.origin() };
+        let (listens, origin) = (subscribers.listens(host), bridge.receipts.origin());
+        let view = View { now_us, settings, listens, interest: Default::default(), barrier: 0, origin };
         for effect in machine.step(&view, event) {
             match effect {
                 Effect::Call(call) => self.call_member((host, life), call),

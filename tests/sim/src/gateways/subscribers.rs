@@ -78,7 +78,7 @@ impl Subscribers {
                 coverage::mark("gateway told of a gap");
                 self.disconnect_all(gateway);
             }
-            Heard::Lapse { .. } => panic!("gateway {gateway} has not asked for {heard:?}"),
+            _ => panic!("gateway {gateway} has not asked for {heard:?}"),
         }
     }
 

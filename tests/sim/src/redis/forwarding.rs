@@ -396,7 +396,8 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
     }
 
     fn ask_for_barrier(&mut self) -> Option<u64> {
-        (!self.server.gate.admits().leads()).then(|| self.server.reads.ask_for_barrier())
+        let follows = !self.server.gate.admits().leads() && !self.server.users.is_of_gateway;
+        follows.then(|| self.server.reads.ask_for_barrier())
     }
 
     fn last_barrier(&self) -> u64 {

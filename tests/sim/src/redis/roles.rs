@@ -55,6 +55,7 @@ impl Server {
             ToMain::Logged(logged) => self.take_logged(logged, turn),
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
             ToMain::Heard(heard) => self.hear(heard, turn),
+            ToMain::BarrierPassed(_) => unreachable!("no simulated client tracks keys"),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);

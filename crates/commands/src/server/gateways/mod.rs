@@ -2,6 +2,8 @@
 //!
 //! A gateway looks like a plain master. But its own dataset is empty, its users come late, and it reaches only one group.
 
+pub mod notified;
+pub mod recorder;
 pub mod tap_rights;
 
 use super::commands::{Class, Known};
@@ -41,6 +43,11 @@ fn matches(word: Option<&[u8]>, names: &[&str]) -> bool {
 /// The server of the tapped member. `None` on a member, before the first contact, and behind members of release 0.4.
 pub fn member_server(status: &Status) -> Option<&ServerDescription> {
     status.gateway.as_ref()?.server.as_ref()
+}
+
+/// Whether this server is a gateway behind a member of release 0.4, which tells it of no writes.
+pub fn hears_no_writes(status: &Status) -> bool {
+    status.gateway.as_ref().is_some_and(|gateway| gateway.hears_no_writes)
 }
 
 /// Whether a command that is not forwarded would describe or store the gateway's own, empty dataset.

@@ -4,6 +4,7 @@
 
 use crate::consensus::Index;
 use crate::model::node_role::NodeRole;
+use crate::model::notifications::Demand;
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
 use crate::model::version::Server;
@@ -34,6 +35,8 @@ pub struct Facts {
     pub job_token: String,
     pub node_role: NodeRole,
     pub outlook: Outlook,
+    /// What the gateways that tap the node want logged. `None` from release 0.4, which logs no notifications.
+    pub notifications: Option<Demand>,
 }
 
 impl Facts {
@@ -56,6 +59,7 @@ impl Facts {
         if !self.job_token.is_empty() {
             text += &format!("\nrestore_voucher={}", self.job_token);
         }
+        text.extend(self.notifications.map(|demand| format!("\nnotifications={}", demand.to_number())));
         if node_role.is_witness {
             text += "\nwitness=yes";
         }
@@ -114,6 +118,7 @@ impl Facts {
                 "abstains" => facts.abstains = value == "yes",
                 "sentinel_port" => facts.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => facts.has_sentinel_clients = value == "yes",
+                "notifications" => facts.notifications = Some(Demand::of_number(value.parse().ok()?)),
                 "restore_voucher" => facts.job_token = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "backup_interval" => facts.backup.interval_secs = value.parse().ok()?,
                 "backup_last_time" => facts.backup.last_time = value.parse().ok()?,
@@ -155,6 +160,7 @@ mod tests {
             has_sentinel_clients: true,
             backup: BackupFacts { interval_secs: 60, last_time: 7, failure: "no room".into(), is_busy: true },
             job_token: "5f".into(),
+            notifications: Some(Demand::of_number(u64::MAX)),
             node_role: NodeRole { is_witness: true, declines_vote: true, priority: 7 },
             outlook: Outlook {
                 obstacle: Some(Obstacle::Clients),

@@ -7,9 +7,11 @@
 //!
 //! A node with a [`NodeRole`] also repeats its facts to all peers. A peer drops them until its log names that node. So does a
 //! node that has ever had an [`Outlook`] to tell, because a peer that misses the end of an obstacle would avoid it for ever.
+//! So does a node whose gateways want notifications, because that demand ends when the node is not heard.
 
 use crate::consensus::{Index, NodeId};
 use crate::model::node_role::NodeRole;
+use crate::model::notifications::Demand;
 use crate::model::status::backups::BackupFacts;
 use crate::model::status::outlook::Outlook;
 use crate::model::version::Server;
@@ -29,6 +31,7 @@ pub(super) struct View<'a> {
     pub job_token: &'a str,
     pub node_role: NodeRole,
     pub outlook: &'a Outlook,
+    pub notifications: Demand,
 }
 
 impl View<'_> {
@@ -41,6 +44,7 @@ impl View<'_> {
             job_token: &facts.job_token,
             node_role: facts.node_role,
             outlook: &facts.outlook,
+            notifications: facts.notifications.unwrap_or_default(),
         }
     }
 
@@ -58,6 +62,7 @@ impl View<'_> {
             job_token: self.job_token.to_string(),
             node_role: self.node_role,
             outlook: self.outlook.clone(),
+            notifications: Some(self.notifications),
         }
     }
 }
@@ -73,7 +78,9 @@ pub(super) struct Broadcast {
 impl Broadcast {
     /// Whether all peers must be sent the facts now.
     pub fn is_due(&self, view: &View, now_us: u64) -> bool {
-        let repeats = view.node_role != NodeRole::default() || self.has_had_outlook;
+        let repeats = view.node_role != NodeRole::default()
+            || self.has_had_outlook
+            || view.notifications.classes.is_some();
         *view != View::of(&self.sent) || repeats && now_us >= self.sent_us + REPEAT_US
     }
 

@@ -14,12 +14,14 @@ mod warnings;
 use super::forks;
 use super::frames::{kinds, EntryFrame, Facts, ForkFrame, Frame, MembershipFrame, Presence, PresenceFrame};
 use super::limits::MEMORY_SEGMENT_MAX_BYTES;
+use super::timeline::taps::DEMAND_US;
 use super::{Node, World};
 use crate::consensus::{Index, NodeId, Role};
 use crate::link::Caller;
 use crate::model::bridge::findings::{Findings, Hazard};
 use crate::model::bridge::ToMain;
 use crate::model::node_role::NodeRole;
+use crate::model::notifications::Demand;
 use crate::model::status::health::{Health, Problem, Told, MAX_LAG_MS};
 use crate::model::status::outlook::{Obstacle, Outlook};
 use facts::{Broadcast, ProgressReports};
@@ -247,6 +249,8 @@ impl Node {
         if self.peers.records.have_sentinel_clients() {
             world.bridge().note_sentinel_clients();
         }
+        let of_peers = self.peers.records.notification_demands(now_us.saturating_sub(DEMAND_US));
+        world.bridge().set_notification_demand(of_peers.fold(self.taps.demand(now_us), Demand::join));
         if self.peers.broadcast.is_due(&self.facts_view(world), now_us) {
             self.broadcast_facts(world);
         }
@@ -284,6 +288,7 @@ impl Node {
             job_token: &self.peers.job_token,
             node_role: self.settings.node_role(),
             outlook: self.peers.outlook.current(),
+            notifications: self.taps.demand(world.now_us()),
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::presences::{IDLE_PERIOD_US, SILENCE_US};
 use crate::consensus::{Index, NodeId, Raft};
 use crate::link::Incarnation;
+use crate::model::notifications::Demand;
 use crate::model::status::health::{Health, Problem};
 use crate::node::frames::{Facts, Presence};
 use std::collections::BTreeMap;
@@ -87,6 +88,12 @@ impl Records {
     /// The latest facts of `peer`, or `None` if it has sent none, as with release 0.1.
     pub fn facts_of(&self, peer: NodeId) -> Option<&Facts> {
         self.0.get(&peer)?.facts.as_ref()
+    }
+
+    /// What the gateways of the peers want logged, if a peer was heard since `since_us`.
+    pub(super) fn notification_demands(&self, since_us: u64) -> impl Iterator<Item = Demand> + '_ {
+        let heard = self.0.values().filter(move |record| record.heard_us >= Some(since_us));
+        heard.filter_map(|record| record.facts.as_ref()?.notifications)
     }
 
     pub(super) fn have_sentinel_clients(&self) -> bool {

@@ -50,6 +50,7 @@ use deposed::Deposed;
 use follower_reads::FollowerReads;
 use outage::Outage;
 use role::{Following, Idle, ServerRole};
+pub(super) use rollback::access;
 use rollback::{answering::Answering, Rollback};
 use witness::LastDataset;
 

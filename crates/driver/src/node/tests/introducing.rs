@@ -34,8 +34,8 @@ fn a_peer_is_told_when_its_link_is_up_and_when_something_changes() {
     for peer in [2, 3] {
         node.node.on_peer_up(&mut node.world, peer).unwrap();
     }
-    let facts =
-        Facts { server: node.world.server, module: env!("CARGO_PKG_VERSION").into(), ..Facts::default() };
+    let (module, notifications) = (env!("CARGO_PKG_VERSION").into(), Some(Default::default()));
+    let facts = Facts { server: node.world.server, module, notifications, ..Facts::default() };
     assert_eq!(told(&mut node, 2), vec![facts.clone()]);
     node.node.server.trouble = "no such database".into();
     node.turn();

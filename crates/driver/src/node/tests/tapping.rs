@@ -3,9 +3,12 @@
 use super::*;
 use crate::model::bridge::changes::{Call, ChangesOutcome};
 use crate::model::bridge::ToNode;
+use crate::model::notifications::{Classes, Demand};
 use crate::model::receipts::{BatchName, Logged, Receipt, Writer};
 use crate::model::shared_config::{Change, FromServer};
-use crate::model::tap::{name_of, Heard, Listens, News, Question, SecretNews};
+use crate::model::tap::{name_of, Heard, Interest, Listens, News, Question, SecretNews};
+use crate::node::frames::{Facts, Frame, MembershipFrame};
+use crate::node::timeline::taps::DEMAND_US;
 
 fn from(next: u64) -> Question {
     Question {
@@ -143,4 +146,82 @@ fn log_keeps_no_entries_for_a_gateway_that_has_stopped_asking() {
     follower.world.now_us += 60_000_000;
     follower.turn();
     assert_eq!(follower.node.needed_by_peers(follower.world.now_us), u64::MAX);
+}
+
+const KEYS: Interest = Interest { keys: true, classes: None, awaits_record: false };
+
+/// A tapped follower whose status shows that its server keeps up.
+fn current_follower() -> Driven {
+    let mut follower = Driven::fed_follower();
+    follower.world.bridge.set_applied(3);
+    follower.world.now_us += 100_000;
+    follower.append(2, 2, (3, 2), &[], 3);
+    assert!(follower.tap(Question { interest: KEYS, ..from(4) }).unwrap().is_current);
+    follower
+}
+
+#[test]
+fn gateway_with_caches_hears_of_committed_keys_at_once_and_often_that_none_has_changed() {
+    let (mut follower, question) = (current_follower(), |next| Question { interest: KEYS, ..from(next) });
+    assert_eq!(follower.tap(question(4)), None);
+    follower.append(2, 2, (3, 2), &[effects(4, 2, "MSET a 1 b 2"), effects(5, 2, "DEL c")], 4);
+    let news = follower.news().unwrap();
+    assert_eq!((news.heard, news.is_current), (vec![Heard::Keys(vec![b"a".into(), b"b".into()])], true));
+    assert_eq!(follower.tap(question(5)), None);
+    assert_eq!(follower.node.taps.deadline_us(), follower.world.now_us + 250_000);
+}
+
+#[test]
+fn answer_that_ends_before_the_last_committed_entry_is_no_proof() {
+    let mut follower = current_follower();
+    let long = format!("SET a {}", "v".repeat(300_000));
+    follower.append(2, 2, (3, 2), &[effects(4, 2, &long), effects(5, 2, "DEL b")], 5);
+    let news = follower.tap(Question { interest: KEYS, ..from(4) }).unwrap();
+    assert_eq!((news.next, news.is_current), (5, false));
+}
+
+#[test]
+fn question_for_a_barrier_ends_the_wait_without_keys_and_gets_the_read_index() {
+    let mut follower = Driven::tapped_follower();
+    assert_eq!(follower.tap(from(4)), None);
+    let question = Question { confirms: true, interest: KEYS, ..from(1) };
+    follower.node.on_tap(&follower.world, Call { client: 8, number: 2 }, question);
+    follower.turn();
+    assert_eq!(follower.news().map(|news| news.is_confirmed), Some(false));
+    follower.name_read_index(3);
+    assert_eq!(follower.news().map(|news| (news.is_confirmed, news.next)), Some((true, 4)));
+}
+
+#[test]
+fn demand_for_notifications_joins_those_of_the_peers_and_outlasts_its_gateway_for_a_while() {
+    let mut follower = Driven::tapped_follower();
+    let interest = Interest { keys: false, classes: Some(Classes(4)), awaits_record: true };
+    follower.tap(Question { interest, wait_us: 0, ..from(4) });
+    follower.node.taps.forget(7);
+    follower.node.peers.heard(3, follower.world.now_us);
+    let notifications = Some(Demand { classes: Some(Classes(8)), requests: 2 });
+    follower
+        .deliver(3, Frame::Membership(MembershipFrame::Facts(Facts { notifications, ..Facts::default() })));
+    follower.turn();
+    assert_eq!(
+        follower.world.bridge.notification_demand.get(),
+        Demand { classes: Some(Classes(12)), requests: 3 }
+    );
+    follower.world.now_us += DEMAND_US + 1;
+    follower.turn();
+    assert_eq!(follower.world.bridge.notification_demand.get().classes, None);
+}
+
+#[test]
+fn gateway_is_told_of_a_member_that_logs_no_notifications() {
+    let mut follower = Driven::tapped_follower();
+    for notifications in [None, Some(Demand::default())] {
+        follower.deliver(
+            3,
+            Frame::Membership(MembershipFrame::Facts(Facts { notifications, ..Facts::default() })),
+        );
+        follower.world.now_us += 100_000;
+        let news = follower.tap(Question { wait_us: 0, ..from(4) }).unwrap();
+        assert_eq!(news.outline.tells_writes, notifications.is_some());
+    }
 }

@@ -7,9 +7,9 @@
 //! alone. A replica counts pings too, so those of an idle cluster are timestamps as well. A leader that finds no
 //! timestamp starts a new stream. So does the first leader after a recovery (`origin.rs`).
 //!
-//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`), for gateways (`taps.rs`), for
-//! external replicas (`replicas.rs`) and for forwarded commands (`receipts.rs`, `watches.rs`). Each decides from a view. This
-//! file builds the views, and carries out the effects.
+//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` (`changes.rs`), for gateways (`taps.rs`,
+//! `writes.rs`), for external replicas (`replicas.rs`) and for forwarded commands (`receipts.rs`, `watches.rs`). Each decides
+//! from a view. This file builds the views, and carries out the effects.
 
 pub(super) mod backups;
 pub(super) mod changes;
@@ -18,6 +18,7 @@ pub(super) mod receipts;
 pub mod replicas;
 pub(super) mod taps;
 pub(super) mod watches;
+mod writes;
 
 use super::{Fatal, Node, World};
 use crate::consensus::{Index, NodeId};
@@ -216,7 +217,7 @@ impl Node {
         if self.taps.is_empty() {
             return Ok(());
         }
-        let Node { settings, secret, sharing, .. } = self;
+        let Node { settings, secret, sharing, peers, .. } = self;
         self.taps.look(world.bridge().status(), |status: &Status| {
             let is_new = |id| id == status.node_id || world.peer_version(id) >= tap::SINCE_VERSION;
             let leader = status.leader().map(|leader| tap::Leader {
@@ -231,6 +232,9 @@ impl Node {
                 has_failed: it.failed,
                 is_suitable: is_new(it.id) && !it.node_role.is_witness,
             };
+            // A member counts only once it has been heard of, as for receipts.
+            let is_older =
+                |it: &MemberStatus| peers.facts_of(it.id).is_some_and(|it| it.notifications.is_none());
             let keeps_up = status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= settings.election_timeout_ms);
             tap::Outline {
                 cluster_id: status.cluster_id.clone(),
@@ -243,6 +247,7 @@ impl Node {
                     && !status.is_copy
                     && status.log.first_hole.is_empty(),
                 takes_commands: settings.follower_proxy || settings.witness,
+                tells_writes: !status.members.iter().any(is_older),
                 leader,
                 members: status.members.iter().map(member).collect(),
             }

@@ -6,10 +6,12 @@
 //!   password and a rotation shut a gateway out, as they do a former member.
 
 use super::log_view::LogView;
+use super::writes;
 use crate::consensus::{Index, Term};
 use crate::log::{Kind, LogError};
 use crate::model::bridge::changes::Call;
 use crate::model::lapses;
+use crate::model::notifications::{Classes, Demand};
 use crate::model::receipts::{effects_length, Logged, Scanner};
 use crate::model::shared_config::{Change, State};
 use crate::model::status::Status;
@@ -17,6 +19,7 @@ use crate::model::tap::{self, Heard, News, Outline, Question, SecretNews};
 use crate::model::touched::is_message;
 use crate::node::{Fatal, World};
 use crate::resp;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,6 +35,13 @@ const MAX_MESSAGE_BYTES: usize = 32 << 20;
 const MAX_ENTRY_MESSAGE_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 /// The log keeps no entries for a gateway that has not asked again this long after an answer. Its host may be gone.
 const SILENCE_US: u64 = 60_000_000;
+/// A gateway with caches is answered this often, so that it can prove within a second that it keeps up (A7).
+const PROOF_US: u64 = 250_000;
+/// A member that is further behind its leader gives no such proof.
+const MAX_LAG_MS: u64 = 1000;
+/// The leader goes on logging notifications for this long after the last sign of their gateway, which may be moving to
+/// another member.
+pub(crate) const DEMAND_US: u64 = 30_000_000;
 
 /// What the node knows in a turn in which gateways wait.
 pub(super) struct View<'a, W> {
@@ -57,8 +67,10 @@ struct Waiting {
     request: Option<u64>,
     read_index: Option<Index>,
     news: News,
-    /// The size of the receipts in `news`. Messages leave at once.
+    /// The size of the receipts in `news`. Messages, keys and notifications leave at once.
     bytes: usize,
+    /// The last [`Heard::Classes`] in `news`.
+    classes: Option<Classes>,
 }
 
 /// One connection of a gateway.
@@ -81,9 +93,34 @@ pub(crate) struct Taps {
     outline: Arc<Outline>,
     /// The secret that was used last, and its name.
     secret: (Vec<u8>, u64),
+    /// The classes of notifications that gateways have asked for, each with the end of that demand.
+    demanded: BTreeMap<Classes, u64>,
+    /// See [`Demand::requests`].
+    requests: u16,
 }
 
 impl Taps {
+    pub fn demand(&self, now_us: u64) -> Demand {
+        let current = self.demanded.iter().filter(|(_, until_us)| now_us < **until_us);
+        Demand { classes: current.map(|(classes, _)| *classes).reduce(|a, b| a | b), requests: self.requests }
+    }
+
+    fn note_interest(&mut self, question: &Question, now_us: u64) {
+        let interest = question.interest;
+        if question.confirms {
+            let is_outdated = |earlier: &Question| {
+                earlier.origin == question.origin && !earlier.confirms && !earlier.interest.covers(interest)
+            };
+            let waiting = self.by_client.values_mut().filter_map(|tap| tap.waiting.as_mut());
+            waiting.filter(|it| is_outdated(&it.question)).for_each(|it| it.hurry(now_us));
+        } else if let Some(classes) = interest.classes {
+            self.demanded.retain(|_, until_us| now_us < *until_us);
+            let until_us = self.demanded.entry(classes).or_default();
+            *until_us = (now_us + question.wait_us + DEMAND_US).max(*until_us);
+            self.requests = self.requests.wrapping_add(interest.awaits_record.into());
+        }
+    }
+
     pub fn deadline_us(&self) -> u64 {
         let waiting = self.by_client.values().filter_map(|tap| tap.waiting.as_ref());
         waiting.map(|waiting| waiting.due_us).min().unwrap_or(u64::MAX)
@@ -117,7 +154,10 @@ impl Taps {
         now_us: u64,
         want_index: impl FnOnce() -> u64,
     ) {
+        self.note_interest(&question, now_us);
         let name = self.name_of(secret);
+        let request = (question.confirms || question.secret != name).then(want_index);
+        let max_wait_us = if question.interest.keys && request.is_none() { PROOF_US } else { u64::MAX };
         let new = Tap { first_secret: name, told: None, passed: None, answered_us: now_us, waiting: None };
         let tap = self.by_client.entry(call.client).or_insert(new);
         tap.passed = question.next.checked_sub(1).filter(|_| !question.confirms);
@@ -125,11 +165,12 @@ impl Taps {
             call,
             question,
             since_us: now_us,
-            due_us: now_us + question.wait_us,
-            request: (question.confirms || question.secret != name).then(want_index),
+            due_us: now_us + question.wait_us.min(max_wait_us),
+            request,
             read_index: None,
             news: News { next: question.next, ..News::default() },
             bytes: 0,
+            classes: None,
         });
     }
 
@@ -171,6 +212,9 @@ impl Taps {
             });
             news.outline = Outline::clone(&self.outline);
             news.outline.is_fit &= view.users.is_some() && question.next <= view.committed + 1;
+            news.is_current = question.interest.keys
+                && news.next > view.committed
+                && self.status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= MAX_LAG_MS);
             if view.users.is_none() {
                 news = News { outline: news.outline, next: question.next, ..News::default() };
             // A2
@@ -211,6 +255,9 @@ impl Waiting {
             return Ok(());
         }
         if self.question.confirms {
+            if let Some(index) = self.read_index.filter(|_| self.question.interest.keys) {
+                self.news.next = index + 1; // A9
+            }
             return Ok(());
         }
         if self.news.next < view.log.first_index() {
@@ -247,24 +294,49 @@ impl Waiting {
             };
             let payload = if entry.kind == Kind::Normal { &entry.payload[..] } else { &[] };
             read_bytes += payload.len() + ENTRY_BYTES;
-            let Searched { heard, effects_length } =
-                searched.entry(self.news.next).or_insert_with(|| search(payload));
-            let known = self.news.logged.len();
-            self.scan(view, entry.term, &payload[*effects_length..]);
+            let searched = searched.entry(self.news.next).or_insert_with(|| search(payload));
+            let (heard, known) = (&searched.heard, self.news.logged.len());
+            self.scan(view, entry.term, &payload[searched.effects_length..]);
             // A gateway answers a `PUBLISH` only when it has the receipt.
             let is_awaited =
                 self.news.logged.len() > known && heard.iter().any(|it| it.is_for(tap::Listens::Messages));
-            let listens = self.question.listens;
-            self.news.heard.extend(heard.iter().filter(|heard| heard.is_for(listens)).cloned());
-            if is_awaited || !self.news.heard.is_empty() {
+            let has_news = self.tell(searched, payload);
+            // A barrier may wait for any entry, even one without keys.
+            if is_awaited || has_news || self.question.interest.keys {
                 self.hurry(view.now_us);
-            } else if !heard.is_empty() {
+            } else if !heard.is_empty() || !self.news.heard.is_empty() {
                 // The gateway may have a subscriber by now. It then asks for these entries again.
                 self.hurry(self.since_us + GATHER_US);
             }
             self.news.next += 1;
         }
         Ok(())
+    }
+
+    /// Adds what the gateway's clients want of the next entry. Returns whether any of them waits for that.
+    fn tell(&mut self, searched: &Searched, payload: &[u8]) -> bool {
+        let Question { listens, interest, .. } = self.question;
+        let ((effects, remarks), mut has_news) = (payload.split_at(searched.effects_length), false);
+        if interest.keys {
+            // Before the messages, so that a client which a message alerts finds its cache fresh.
+            self.news
+                .heard
+                .extend(searched.invalidation.get_or_init(|| writes::invalidation(effects)).clone());
+        }
+        let with_notifications = || writes::with_notifications(&searched.heard, effects, remarks);
+        let all =
+            interest.classes.map_or(&searched.heard, |_| searched.notified.get_or_init(with_notifications));
+        for heard in all.iter().filter(|heard| heard.is_for(listens)) {
+            match *heard {
+                // A gateway without classes misses nothing.
+                Heard::Classes(Classes::NONE) if interest.classes == Some(Classes::NONE) => continue,
+                Heard::Classes(classes) if self.classes.replace(classes) == Some(classes) => continue,
+                Heard::Classes(_) => has_news |= interest.awaits_record,
+                _ => has_news = true,
+            }
+            self.news.heard.push(heard.clone());
+        }
+        has_news
     }
 
     /// Takes the `remarks` of the next entry, which is of `term`.
@@ -289,8 +361,12 @@ impl Waiting {
 
 /// What all gateways need of an entry.
 struct Searched {
+    /// Its messages and lapses.
     heard: Vec<Heard>,
     effects_length: usize,
+    /// These are made for the first gateway that wants them. `notified` is `heard` with the notifications.
+    invalidation: OnceCell<Option<Heard>>,
+    notified: OnceCell<Vec<Heard>>,
 }
 
 fn search(payload: &[u8]) -> Searched {
@@ -317,7 +393,7 @@ fn search(payload: &[u8]) -> Searched {
             heard.push(Heard::Message { is_sharded, channel: channel.into(), payload: payload.into() });
         }
     }
-    Searched { heard, effects_length }
+    Searched { heard, effects_length, invalidation: OnceCell::new(), notified: OnceCell::new() }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod lent_client;
 
 use super::symbol;
 use crate::model::lapses;
+use crate::model::notifications::Classes;
 use crate::redis::sys::api::{api, Ctx, Locked, OwnedStr, Str, OK};
 use crate::redis::sys::callbacks::filter;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
@@ -34,6 +35,7 @@ pub struct Notification<'n> {
 
 type Rule = Box<dyn Fn(&Ctx, &Notification) -> bool>;
 type Observer = Box<dyn Fn(&Notification)>;
+type Recorder = Box<dyn Fn(Classes, &Notification)>;
 
 struct Screen {
     /// `server.notify_keyspace_events`.
@@ -41,6 +43,9 @@ struct Screen {
     /// The value of the setting, while `flags` is altered.
     configured: Cell<Option<c_int>>,
     rules: RefCell<Vec<Rule>>,
+    recorder: RefCell<Option<Recorder>>,
+    /// The server calls [`on_event`].
+    is_subscribed: Cell<bool>,
     observer: OnceCell<Observer>,
     /// The classes that it is called for.
     observed: Cell<c_int>,
@@ -67,6 +72,8 @@ pub fn find(ctx: &Ctx) -> Result<(), String> {
         flags,
         configured: Cell::new(None),
         rules: RefCell::default(),
+        recorder: RefCell::default(),
+        is_subscribed: Cell::new(false),
         observer: OnceCell::new(),
         observed: Cell::new(0),
     });
@@ -92,9 +99,26 @@ fn screen() -> &'static Screen {
     SCREEN.get().expect("found at load")
 }
 
-/// Whether `notify-keyspace-events` names any class.
+/// Whether `notify-keyspace-events` names any class, or events are recorded for gateways.
 pub fn are_on() -> bool {
-    screen().configured.get().unwrap_or_else(flags) != 0
+    screen().setting() != 0 || screen().recorder.borrow().is_some()
+}
+
+/// The classes that must be recorded for subscribers with this server's `notify-keyspace-events`.
+pub fn classes() -> Classes {
+    Classes::of_setting(screen().setting() as u32)
+}
+
+/// Until [`end_recording`], `recorder` sees each event that is not hidden, whatever `notify-keyspace-events` says. It must not
+/// call the server. Each write pays for a callback until the process ends.
+pub fn begin_recording(recorder: impl Fn(Classes, &Notification) + 'static) -> Result<(), String> {
+    screen().subscribe()?;
+    screen().recorder.replace(Some(Box::new(recorder)));
+    Ok(())
+}
+
+pub fn end_recording() {
+    screen().recorder.take();
 }
 
 /// From now on `is_hidden` sees each event, whatever `notify-keyspace-events` says. It must not write. Each write pays for
@@ -102,13 +126,9 @@ pub fn are_on() -> bool {
 pub fn hide(is_hidden: impl Fn(&Ctx, &Notification) -> bool + 'static) {
     let (ctx, mut rules) = (Ctx::lasting(), screen().rules.borrow_mut());
     if rules.is_empty() {
-        if let Err(error) = lent_client::prepare(ctx) {
+        if let Err(error) = screen().subscribe() {
             return log::error!("the keys of moves and restores are announced like all others: {error}");
         }
-        // SAFETY: the callback is a function of this module, which is never unloaded.
-        let result =
-            unsafe { api!(RedisModule_SubscribeToKeyspaceEvents)(ctx.pointer(), CLASSES, Some(on_event)) };
-        assert_eq!(result, OK, "a subscription cannot fail");
         filter::register(ctx, true, |_| screen().restore()).expect("a server takes any number of filters");
     }
     rules.push(Box::new(is_hidden));
@@ -149,11 +169,16 @@ pub fn unheard<T>(work: impl FnOnce() -> T) -> T {
 
 /// Announces an event to clients, unless it is hidden. Other modules do not get it: on a follower they must not act on it.
 pub fn tell_clients(class: char, notification: &Notification) {
+    tell_clients_of(Classes(class_of(class) as u32), notification);
+}
+
+/// As [`tell_clients`], for any class.
+pub fn tell_clients_of(class: Classes, notification: &Notification) {
     let (screen, ctx) = (screen(), Ctx::lasting());
     let is_hidden = screen.hides(notification);
     screen.restore();
     let (&Notification { database, event, key }, configured) = (notification, flags());
-    if !is_hidden && configured & class_of(class) != 0 {
+    if !is_hidden && configured & class.0 as c_int != 0 {
         let messages = lapses::messages(database as u64, event, key).into_iter().zip(CHANNELS);
         messages
             .filter(|(_, letter)| configured & letter != 0)
@@ -182,6 +207,23 @@ pub fn announce(ctx: &Ctx, class: char, event: &CStr, key: &[u8]) {
 }
 
 impl Screen {
+    fn setting(&self) -> c_int {
+        self.configured.get().filter(|_| flags() & ALTERED != 0).unwrap_or_else(flags)
+    }
+
+    fn subscribe(&self) -> Result<(), String> {
+        let ctx = Ctx::lasting();
+        lent_client::prepare(ctx)?;
+        if !self.is_subscribed.replace(true) {
+            // SAFETY: the callback is a function of this module, which is never unloaded.
+            let result = unsafe {
+                api!(RedisModule_SubscribeToKeyspaceEvents)(ctx.pointer(), CLASSES, Some(on_event))
+            };
+            assert_eq!(result, OK, "a subscription cannot fail");
+        }
+        Ok(())
+    }
+
     /// Each rule sees the event, as it may keep a record.
     fn hides(&self, notification: &Notification) -> bool {
         self.rules.borrow().iter().fold(false, |so_far, rule| rule(Ctx::lasting(), notification) | so_far)
@@ -217,6 +259,8 @@ unsafe extern "C" fn on_event(
     screen.restore();
     if is_hidden {
         screen.leave_out(class);
+    } else if let Some(recorder) = &*screen.recorder.borrow() {
+        recorder(Classes(class as u32), &notification);
     }
     OK
 }

@@ -37,7 +37,7 @@
 //! Messages are fed as always. A skipped effect causes no keyspace notification but `hexpired`, and a restored key causes one.
 //! At the end, each key that was doubtful counts as modified for `WATCH` and `CLIENT TRACKING`.
 
-mod access;
+pub mod access;
 pub mod answering;
 mod doubts;
 #[cfg(test)]

@@ -1,0 +1,156 @@
+//! The leader's side of keyspace notifications at gateways: collects the events of each turn for the log.
+//! `model/notifications.rs` has the whole way.
+//!
+//! Every node follows the demand of the gateways, so that a new leader records from its first write on.
+
+use crate::model::notifications::{self, Classes, Demand, Item};
+
+/// The events of a turn are dropped beyond this size. The gateways then disconnect their subscribers.
+const MAX_RECORD_BYTES: usize = 8 << 20;
+
+/// What may be added to the replication stream at the end of a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    Closed,
+    /// Writes are paused or refused, so no entry may be made without a need.
+    Restricted,
+    Open,
+}
+
+#[derive(Default)]
+pub struct Recorder {
+    /// The classes that are recorded in this turn.
+    classes: Classes,
+    events: Vec<u8>,
+    is_full: bool,
+    /// The end of the stream after the last turn.
+    offset: u64,
+    /// The last [`Demand::requests`], and whether it has yet to get its record.
+    requests: u16,
+    is_requested: bool,
+}
+
+impl Recorder {
+    pub fn is_on(&self) -> bool {
+        !self.classes.is_empty()
+    }
+
+    /// The leader's server has announced an event.
+    pub fn note(&mut self, class: Classes, database: u32, event: &[u8], key: &[u8]) {
+        if self.is_on() && !(class & (self.classes | Classes::LAPSES)).is_empty() {
+            self.is_full |= self.events.len() + event.len() + key.len() > MAX_RECORD_BYTES;
+            if !self.is_full {
+                Item::Event { class, database, event, key }.append_to(&mut self.events);
+            }
+        }
+    }
+
+    /// Ends a turn, whose effects end at `offset` of the stream. Returns the arguments of the `PING`s to log.
+    ///
+    /// `shared` gives the classes of the cluster's setting. Gateways hear of a change of it only after its commit.
+    pub fn end_turn(
+        &mut self,
+        demand: Demand,
+        shared: impl FnOnce() -> Classes,
+        stream: Stream,
+        offset: u64,
+    ) -> Vec<Vec<u8>> {
+        let next = demand.classes.map_or(Classes::NONE, |classes| classes | shared());
+        let recorded = std::mem::replace(&mut self.classes, next);
+        self.is_requested |= std::mem::replace(&mut self.requests, demand.requests) != demand.requests;
+        if recorded.is_empty() && next.is_empty() {
+            return Vec::new();
+        }
+        let (events, is_full) = (std::mem::take(&mut self.events), std::mem::take(&mut self.is_full));
+        let answers = stream == Stream::Open && std::mem::take(&mut self.is_requested);
+        let has_effects = offset != self.offset
+            && match stream {
+                Stream::Closed => false,
+                // The server's own pings move the stream too.
+                Stream::Restricted => is_full || !events.is_empty(),
+                Stream::Open => answers || !recorded.is_empty(),
+            };
+        let mut record = Vec::new();
+        if has_effects && is_full {
+            Item::Classes(Classes::NONE).append_to(&mut record);
+        } else if has_effects {
+            Item::Classes(recorded).append_to(&mut record);
+            record.extend(events);
+        }
+        if answers {
+            Item::Classes(next).append_to(&mut record);
+        }
+        match record.is_empty() {
+            true => Vec::new(),
+            false => notifications::remarks(&record),
+        }
+    }
+
+    /// The turn's mark is in the stream, which now ends at `offset`.
+    pub fn marked(&mut self, offset: u64) {
+        self.offset = offset;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STRINGS: Classes = Classes(8);
+    const WANTED: Demand = Demand { classes: Some(STRINGS), requests: 0 };
+
+    fn turn(recorder: &mut Recorder, demand: Demand, stream: Stream, moves: bool) -> Vec<Vec<u8>> {
+        let offset = recorder.offset + u64::from(moves);
+        let words = recorder.end_turn(demand, || Classes::NONE, stream, offset);
+        recorder.marked(offset);
+        words
+    }
+
+    fn remarks(items: &[Item]) -> Vec<Vec<u8>> {
+        let mut record = Vec::new();
+        items.iter().for_each(|item| item.append_to(&mut record));
+        notifications::remarks(&record)
+    }
+
+    #[test]
+    fn nothing_is_logged_without_a_subscriber_or_without_classes() {
+        let mut recorder = Recorder::default();
+        assert!(recorder.end_turn(Demand::default(), || STRINGS, Stream::Open, 1).is_empty());
+        let demand = Demand { classes: Some(Classes::NONE), requests: 1 };
+        assert!(turn(&mut recorder, demand, Stream::Open, true).is_empty() && !recorder.is_on());
+        recorder.end_turn(demand, || STRINGS, Stream::Open, 1);
+        assert!(recorder.is_on(), "the shared setting counts before a gateway has heard of it");
+    }
+
+    #[test]
+    fn new_leader_records_the_wanted_events_of_its_first_turn() {
+        let mut recorder = Recorder::default();
+        assert!(turn(&mut recorder, WANTED, Stream::Closed, true).is_empty());
+        recorder.note(STRINGS, 2, b"set", b"k");
+        recorder.note(Classes(16), 2, b"lpush", b"l");
+        let set = Item::Event { class: STRINGS, database: 2, event: b"set", key: b"k" };
+        assert_eq!(turn(&mut recorder, WANTED, Stream::Open, true), remarks(&[Item::Classes(STRINGS), set]));
+        assert!(turn(&mut recorder, WANTED, Stream::Open, false).is_empty());
+        assert_eq!(turn(&mut recorder, WANTED, Stream::Open, true), remarks(&[Item::Classes(STRINGS)]));
+    }
+
+    #[test]
+    fn request_gets_one_record_which_does_not_cover_earlier_writes() {
+        let (mut recorder, demand) = (Recorder::default(), Demand { requests: 1, ..WANTED });
+        let expected = remarks(&[Item::Classes(Classes::NONE), Item::Classes(STRINGS)]);
+        assert_eq!(turn(&mut recorder, demand, Stream::Open, true), expected);
+        assert!(turn(&mut recorder, demand, Stream::Open, false).is_empty());
+        let demand = Demand { requests: 2, ..WANTED };
+        assert!(turn(&mut recorder, demand, Stream::Restricted, true).is_empty());
+        assert_eq!(turn(&mut recorder, demand, Stream::Open, false), remarks(&[Item::Classes(STRINGS)]));
+    }
+
+    #[test]
+    fn turn_with_too_many_events_is_logged_as_not_recorded() {
+        let mut recorder = Recorder::default();
+        turn(&mut recorder, WANTED, Stream::Open, false);
+        (0..2).for_each(|_| recorder.note(STRINGS, 0, b"set", &vec![0; MAX_RECORD_BYTES / 2]));
+        assert_eq!(turn(&mut recorder, WANTED, Stream::Open, true), remarks(&[Item::Classes(Classes::NONE)]));
+        assert_eq!(turn(&mut recorder, WANTED, Stream::Open, true), remarks(&[Item::Classes(STRINGS)]));
+    }
+}

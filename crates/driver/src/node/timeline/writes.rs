@@ -1,0 +1,181 @@
+//! What an entry means for the clients of a gateway: the keys that its caches must drop, and its keyspace notifications.
+
+use crate::model::bridge::group_messages::GAP_CHANNEL as MAP_OF_SLOTS;
+use crate::model::lapses::Lapse;
+use crate::model::notifications::{Classes, Item, ORIGIN};
+use crate::model::receipts::{Logged, Scanner};
+use crate::model::tap::Heard;
+use crate::node::replication::access::{self, Access};
+use crate::resp::{self, Effect};
+
+/// An entry that changes more keys, or keys with longer names in all, invalidates all keys.
+const MAX_KEYS: usize = 1 << 16;
+const MAX_KEY_BYTES: usize = 8 << 20;
+
+/// The modules whose writes change no key but their first argument, except `JSON.MSET`. TimeSeries is not one of them: its
+/// rules write to other keys.
+const MODULES_OF_ONE_KEY: [&[u8]; 6] = [b"json", b"bf", b"cf", b"cms", b"topk", b"tdigest"];
+
+/// The keys that an effect may change, or `None` if that may be any key. Tracking does not tell databases apart.
+fn keys_of<'p>(effect: &Effect<'p, '_>) -> Option<Vec<&'p [u8]>> {
+    let is_among = |word: &[u8], names: &[&[u8]]| names.iter().any(|name| word.eq_ignore_ascii_case(name));
+    let name = effect.name();
+    let module = name.iter().position(|byte| *byte == b'.').map(|dot| &name[..dot]);
+    match access::of(effect) {
+        Some(Access::Nothing | Access::Note) => Some(Vec::new()),
+        Some(Access::Unnamed) => effect.is("FUNCTION").then(Vec::new),
+        Some(Access::Replaces(written) | Access::Changes { written, .. }) => {
+            Some(written.into_iter().map(|(_, key)| key).collect())
+        }
+        None if effect.is("JSON.MSET") => Some(effect.arguments().skip(1).step_by(3).collect()),
+        None if effect.is("GEOSEARCHSTORE") || module.is_some_and(|it| is_among(it, &MODULES_OF_ONE_KEY)) => {
+            Some(vec![effect.argument(1)?])
+        }
+        None if is_among(name, &[b"sort", b"georadius", b"georadiusbymember"]) => {
+            let pairs = effect.arguments().zip(effect.arguments().skip(1));
+            Some(pairs.filter(|(word, _)| is_among(word, &[b"store", b"storedist"])).map(|it| it.1).collect())
+        }
+        None => None,
+    }
+}
+
+/// What caches must drop after these effects, if anything (A7).
+pub(super) fn invalidation(effects: &[u8]) -> Option<Heard> {
+    let (mut walk, mut keys, mut bytes) = (resp::effects(effects), Vec::new(), 0);
+    while let Some(effect) = walk.step() {
+        // Another map may have given slots to a group whose writes are not in this log.
+        let Some(changed) = keys_of(&effect).filter(|changed| !changed.contains(&MAP_OF_SLOTS)) else {
+            return Some(Heard::AllKeys);
+        };
+        bytes += changed.iter().map(|key| key.len()).sum::<usize>();
+        keys.extend(changed);
+        if keys.len() > MAX_KEYS || bytes > MAX_KEY_BYTES {
+            return Some(Heard::AllKeys);
+        }
+    }
+    if !walk.rest().is_empty() {
+        return Some(Heard::AllKeys);
+    }
+    keys.dedup();
+    (!keys.is_empty()).then(|| Heard::Keys(keys.into_iter().map(Vec::from).collect()))
+}
+
+fn has_writes(effects: &[u8]) -> bool {
+    let mut walk = resp::effects(effects);
+    std::iter::from_fn(|| walk.step().map(|it| access::of(&it)))
+        .any(|access| !matches!(access, Some(Access::Nothing | Access::Note)))
+}
+
+/// Adds the notifications of an entry to its messages and lapses, which are `heard`. Writes without a record are reported
+/// as [`Classes::NONE`] (A8).
+pub(super) fn with_notifications(heard: &[Heard], effects: &[u8], remarks: &[u8]) -> Vec<Heard> {
+    let (mut logged, mut record, mut ends_split) = (Vec::new(), Vec::new(), None);
+    Scanner::new(ORIGIN).read(0, remarks, &mut logged);
+    for logged in logged {
+        match logged {
+            Logged::Receipt(receipt) => record.extend_from_slice(&receipt.output),
+            Logged::Split { is_over, .. } => ends_split = Some(is_over),
+            Logged::Term(_) | Logged::Gap => {}
+        }
+    }
+    // The record of a split turn comes with its last entry.
+    let lacks_record = record.is_empty() && ends_split.unwrap_or_else(|| has_writes(effects));
+    let items = Item::decode_all(&record).filter(|_| !lacks_record);
+    let (lapses, mut all): (Vec<_>, Vec<_>) =
+        heard.iter().cloned().partition(|it| matches!(it, Heard::Lapse { .. }));
+    let mut lapses = lapses.into_iter().peekable();
+    for item in items.unwrap_or(vec![Item::Classes(Classes::NONE)]) {
+        all.extend(match item {
+            Item::Classes(classes) => Some(Heard::Classes(classes)),
+            Item::Event { class, database, event, key } => {
+                let (database, key) = (database.into(), key.to_vec());
+                match Lapse::of_event(event) {
+                    // The effects tell of each lapse. The record only gives it its place among the other events.
+                    Some(lapse) => lapses.next_if_eq(&Heard::Lapse { database, lapse, key }),
+                    None => Some(Heard::Notification { class, database, event: event.to_vec(), key }),
+                }
+            }
+        });
+    }
+    all.extend(lapses);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::notifications::remarks;
+    use crate::model::receipts::split_remark;
+    use crate::model::timestamp::sample::entry;
+
+    fn invalidated(effects: &[u8]) -> String {
+        match invalidation(effects) {
+            None => String::new(),
+            Some(Heard::Keys(keys)) => keys.join(&b' ').escape_ascii().to_string(),
+            Some(other) => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn effects_invalidate_the_keys_that_they_write() {
+        for (effects, keys) in [
+            ("MULTI;SET a v;INCR a;SELECT 3;dEL b;EXEC", "a b"),
+            ("MSET a v b w;RENAME c d;SUNIONSTORE e f g", "a b c d e"),
+            ("SORT a BY w STORE b;GEORADIUS c 0 0 1 m storedist d;GEOSEARCHSTORE e f", "b d e"),
+            ("JSON.SET a $ 1;JSON.MSET b $ 1 c $ 2;bf.add d v", "a b c d"),
+            ("PUBLISH a b;FUNCTION FLUSH;PING note", ""),
+        ] {
+            assert_eq!(invalidated(&entry(effects)), keys, "{effects}");
+        }
+    }
+
+    #[test]
+    fn effects_with_unknown_or_too_many_keys_invalidate_all_keys() {
+        let (many, long) = (format!("DEL{}", " k".repeat(MAX_KEYS + 1)), "k".repeat(MAX_KEY_BYTES + 1));
+        let unknown =
+            ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1", "TS.ADD a 1 1", "OTHER a", "SET __raft_slots__ v"];
+        for effect in unknown.into_iter().chain([many.as_str(), &format!("DEL {long}")]) {
+            assert_eq!(invalidated(&entry(&format!("SET a v;{effect}"))), "AllKeys", "{effect:.20}");
+        }
+        assert_eq!(invalidated(&entry("SET a v")[..9]), "AllKeys");
+    }
+
+    fn logged(items: &[Item]) -> Vec<u8> {
+        let (mut record, mut payload) = (Vec::new(), Vec::new());
+        items.iter().for_each(|item| item.append_to(&mut record));
+        remarks(&record).iter().for_each(|word| resp::encode_command(&mut payload, &[b"PING", word]));
+        payload
+    }
+
+    #[test]
+    fn each_lapse_is_told_once_and_in_its_place_among_the_events() {
+        let (class, long) = (Classes(8), vec![b'k'; 200_000]);
+        let event = |event, key| Item::Event { class, database: 0, event, key };
+        let lapse = |key: &str| Heard::Lapse { database: 0, lapse: Lapse::Expired, key: key.into() };
+        let set =
+            |key: &[u8]| Heard::Notification { class, database: 0, event: b"set".into(), key: key.into() };
+        let record = logged(&[
+            Item::Classes(class),
+            event(b"expired", b"of an earlier entry"),
+            event(b"set", b"a"),
+            event(b"expired", b"a"),
+            event(b"set", &long),
+        ]);
+        let told = with_notifications(&[lapse("a"), lapse("b")], &entry("SET a v"), &record);
+        assert!(told == [Heard::Classes(class), set(b"a"), lapse("a"), set(&long), lapse("b")]);
+    }
+
+    #[test]
+    fn writes_without_a_record_are_reported() {
+        for (effects, remarks, is_reported) in [
+            ("SET a v", Vec::new(), true),
+            ("PUBLISH c m;PING note", Vec::new(), false),
+            ("SET a v", split_remark(1, false), false),
+            ("PUBLISH c m", split_remark(1, true), true),
+            ("SET a v", entry("PING raft~receipts~e.0.0~0~0~1~x\n"), true),
+        ] {
+            let expected = Vec::from_iter(is_reported.then_some(Heard::Classes(Classes::NONE)));
+            assert_eq!(with_notifications(&[], &entry(effects), &remarks), expected, "{effects}");
+        }
+    }
+}

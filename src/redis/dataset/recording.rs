@@ -1,0 +1,62 @@
+//! Logs keyspace notifications for gateways. `server/gateways/recorder.rs` decides.
+
+use super::lapses;
+use crate::model::notifications::Classes;
+use crate::redis::clients::Serving;
+use crate::redis::sys::api::Ctx;
+use crate::redis::sys::internals::marks;
+use crate::redis::sys::internals::notifications::{self, Notification};
+use crate::redis::sys::output;
+use crate::server::gateways::recorder::{Recorder, Stream};
+use std::cell::{Cell, RefCell};
+
+#[derive(Default)]
+pub struct Recording {
+    recorder: RefCell<Recorder>,
+    /// The module cannot see the events of this server. Gateways find no records, and disconnect their subscribers.
+    is_impossible: Cell<bool>,
+}
+
+impl Recording {
+    /// To be called on a leader between the effects of a turn and its mark, and on any other node once in each turn.
+    pub fn end_turn(&'static self, ctx: &Ctx, state: &'static Serving) {
+        if self.is_impossible.get() {
+            return;
+        }
+        let (demand, was_on) = (state.bridge.notification_demand.get(), self.recorder.borrow().is_on());
+        let stream = match state.gate.is_open() {
+            false => Stream::Closed,
+            true if (was_on || demand.classes.is_some()) && state.can_write() => Stream::Open,
+            true => Stream::Restricted,
+        };
+        let shared = || if state.shares_users.get() { notifications::classes() } else { Classes::NONE };
+        let words = self.recorder.borrow_mut().end_turn(demand, shared, stream, output::stream_offset());
+        let is_on = self.recorder.borrow().is_on();
+        if (is_on || was_on) && state.gate.leads() {
+            state.bridge.receipts.begin_giving();
+        }
+        if is_on && !was_on {
+            let begun =
+                notifications::begin_recording(move |class, &Notification { database, event, key }| {
+                    if state.gate.leads() {
+                        self.recorder.borrow_mut().note(class, database as u32, event, key);
+                    }
+                });
+            if let Err(error) = begun {
+                self.is_impossible.set(true);
+                return log::error!("gateways get no keyspace notifications while this node leads: {error}");
+            }
+            if state.gate.leads() {
+                lapses::watch(state);
+            }
+        } else if was_on && !is_on {
+            notifications::end_recording();
+        }
+        words.iter().for_each(|word| marks::write_ping(ctx, word));
+    }
+
+    /// To be called after the mark.
+    pub fn marked(&self) {
+        self.recorder.borrow_mut().marked(output::stream_offset());
+    }
+}

@@ -1,0 +1,248 @@
+//! What the clients of a gateway hear of writes: `CLIENT TRACKING`, and keyspace notifications.
+
+use crate::gateway::{forwarding, ready, setup, tapped_follower, wait_health};
+use crate::upgrade::released_module;
+use cluster::{
+    seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, CALM, PATIENCE,
+};
+use std::collections::BTreeSet;
+
+const ALL_KEYS: &str = "invalidate (nil)";
+
+/// One member, and its gateway.
+fn small_cluster() -> (Cluster, Server) {
+    let module_arguments = CALM.map(String::from).into();
+    let cluster = forwarding(Options { size: 1, module_arguments, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()));
+    (cluster, gateway)
+}
+
+fn tracking(server: &Server, options: &str) -> Connection {
+    let mut cache = server.connect();
+    cache.run("HELLO 3");
+    let reply = cache.run(&format!("CLIENT TRACKING on {options}"));
+    assert!(reply.is_ok(), "{options}: {reply}");
+    cache
+}
+
+fn subscribed(server: &Server, command: &str) -> Connection {
+    let mut subscriber = server.connect();
+    assert_eq!(subscriber.run(command).array()[2].integer(), 1);
+    subscriber
+}
+
+/// Sends the commands in one piece, and returns their replies and all pushes up to the reply to a later `ECHO`.
+fn transcript(connection: &mut Connection, lines: &str) -> BTreeSet<String> {
+    connection.send_raw(format!("{}\r\n", lines.replace(';', "\r\n")).as_bytes()).unwrap();
+    let mut received = BTreeSet::new();
+    for end in ["replies", "pushes"] {
+        connection.send(&["ECHO", end]).unwrap();
+        received
+            .extend(std::iter::from_fn(|| Some(connection.receive().unwrap().text()).filter(|it| it != end)));
+    }
+    received
+}
+
+fn await_invalidation(cache: &mut Connection, key: &str) {
+    while ![ALL_KEYS, &format!("invalidate {key}")].contains(&cache.receive().unwrap().text().as_str()) {}
+}
+
+/// The channel and the text of the next message.
+fn next_event(subscriber: &mut Connection) -> String {
+    let message = subscriber.receive().unwrap();
+    let [.., channel, text] = message.array() else { panic!("{message}") };
+    format!("{} {}", channel.text(), text.text())
+}
+
+fn invalidations_at(server: &Server, mode: &str) -> Vec<BTreeSet<String>> {
+    let reads = "GET a;MGET b c;CLIENT CACHING yes;GET d;GET e;CLIENT CACHING no;GET f;CLIENT CACHING yes;\
+                 MULTI;STRLEN g;GET h;EXEC";
+    let writes = "SETNX x a;SET a 1;SET a 2;MSET x b c 1;RENAME c b;DEL nothing;RPUSH d 1;SORT d STORE e;\
+                  EVAL redis.call([[SET]],[[f]],1) 0;HSET g h 1;COPY a h DB 1";
+    let (mut cache, mut writer) = (tracking(server, mode), server.connect());
+    let mut seen = vec![transcript(&mut cache, reads)];
+    // The invalidation is there with the reply to the write, whoever has sent it.
+    for write in writes.split(';') {
+        writer.run(write);
+        seen.push(transcript(&mut cache, "PING"));
+    }
+    seen.extend(["CLIENT CACHING yes;GET a", "SET a own", "FLUSHALL"].map(|it| transcript(&mut cache, it)));
+    seen
+}
+
+#[test]
+fn cache_is_told_of_the_same_keys_as_on_a_plain_server() {
+    let _serial = serial(seconds(180));
+    let ((cluster, gateway), plain) = (small_cluster(), Server::start(Setup::plain()));
+    for mode in ["OPTIN", "", "OPTOUT", "BCAST PREFIX a PREFIX b"] {
+        let there = invalidations_at(&plain, mode);
+        assert!(there.iter().any(|seen| seen.contains("invalidate a")), "{mode}: {there:?}");
+        // A gateway that a loaded machine holds up for a second invalidates all keys once more.
+        let was_held_up =
+            |here: &Vec<BTreeSet<String>>| here.iter().rev().skip(1).any(|it| it.contains(ALL_KEYS));
+        let here = (0..10).map(|_| invalidations_at(&gateway, mode)).find(|here| !was_held_up(here));
+        assert_eq!(here, Some(there), "{mode}");
+    }
+
+    let (mut listener, mut reader, mut writer) = (gateway.connect(), gateway.connect(), cluster.connect(0));
+    let id = listener.run("CLIENT ID").integer();
+    listener.run("SUBSCRIBE __redis__:invalidate");
+    assert!(reader.run(&format!("CLIENT TRACKING on REDIRECT {id}")).is_ok());
+    for write in ["SET k v", "PEXPIRE k 1", "SWAPDB 0 1"] {
+        reader.run("GET k");
+        writer.run(write);
+        let keys = listener.receive().unwrap().array()[2].clone();
+        assert!(keys == Value::Nil || keys.text() == "k" && write != "SWAPDB 0 1", "{write}: {keys}");
+        wait_for("the expiry", PATIENCE, || write != "PEXPIRE k 1" || writer.run("DBSIZE").integer() == 0);
+        // The reply to a write comes behind all earlier invalidations.
+        reader.run("DEL nothing");
+        listener.send(&["PING", "end"]).unwrap();
+        while listener.receive().unwrap().text() != "pong end" {}
+    }
+}
+
+fn events_at(server: &Server) -> Vec<String> {
+    let mut client = server.connect();
+    assert!(client.run("CONFIG SET notify-keyspace-events KEAn").is_ok());
+    assert!(client.run("CONFIG GET notify-keyspace-events").text().contains('A'));
+    let mut subscriber = subscribed(server, "PSUBSCRIBE __key*__:*");
+    let writes = "SET a 1 EX 100;DEL a nothing;RPUSH l x;LPOP l;INCRBYFLOAT f 1.5;RENAME f g;MOVE g 2;SADD s x;SPOP s;\
+                  MULTI;HSET h f v;EXEC;SELECT 3;EVAL redis.call([[ZADD]],[[z]],1,1) 0;SET brief v PX 1";
+    for write in writes.split(';') {
+        assert!(!client.run(write).is_error(""), "{write}");
+    }
+    let end = "__keyevent@3__:expired brief";
+    std::iter::from_fn(|| Some(next_event(&mut subscriber)).filter(|event| event != end)).collect()
+}
+
+#[test]
+fn subscriber_gets_the_same_events_as_on_a_plain_server() {
+    let _serial = serial(seconds(120));
+    let ((cluster, gateway), plain) = (small_cluster(), Server::start(Setup::plain()));
+    assert_eq!(events_at(&gateway), events_at(&plain));
+    let mut admin = cluster.connect(0);
+    assert!(admin.run("CONFIG GET notify-keyspace-events").text().contains('A'));
+    assert!(!admin.run("RAFT.CHANGES 1 COUNT 1000").text().contains("receipts"));
+
+    assert!(admin.run("ACL SETUSER ann on >a ~* &* +@all -config").is_ok());
+    let mut client = gateway.connect();
+    assert!(client.run("CONFIG SET notify-keyspace-events ?").is_error("ERR CONFIG SET failed"));
+    assert!(client.run("CONFIG SET notify-keyspace-events Eg maxmemory 0").text().contains("is a gateway"));
+    assert!(
+        client.run("AUTH ann a").is_ok()
+            && client.run("CONFIG SET notify-keyspace-events E").is_error("NOPERM")
+    );
+}
+
+#[test]
+fn own_setting_of_a_gateway_counts_without_sharing_and_only_its_subscribers_make_the_log_grow() {
+    let _serial = serial(seconds(120));
+    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
+    let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let (gateway, mut writer) = (ready(setup(&cluster.ports())), cluster.connect(0));
+    let log_has = |text: &str| {
+        let log = std::fs::read(cluster.log_directory(0).join("0000000001.log")).unwrap();
+        String::from_utf8_lossy(&log).contains(text)
+    };
+    let mut client = gateway.connect();
+    assert!(client.run("CONFIG SET notify-keyspace-events Egx").is_ok());
+    let _of_lapses = subscribed(&gateway, "PSUBSCRIBE __keyevent@*__:expired");
+    assert!(writer.run("MSET first v second v").is_ok() && writer.run("DEL first").integer() == 1);
+    assert!(log_has("second") && !log_has("raft receipts"));
+
+    let mut subscriber = subscribed(&gateway, "SUBSCRIBE __keyevent@0__:del");
+    writer.run("DEL second");
+    assert_eq!(next_event(&mut subscriber), "__keyevent@0__:del second");
+    assert!(log_has("raft receipts"));
+
+    // The events of this turn exceed what the leader records.
+    let script = "local key = string.rep('k', 5000000) for _ = 1, 2 do redis.call('SET', key, 1) redis.call('DEL', key) end";
+    writer.call(&["EVAL", script, "0"]).unwrap();
+    assert!(
+        subscriber.receive().is_err() && gateway.log_text().contains("the log lacks keyspace notifications")
+    );
+}
+
+#[test]
+fn caches_and_subscribers_outlive_each_member() {
+    let _serial = serial(seconds(300));
+    let server_arguments = Some("--notify-keyspace-events Eg".into());
+    let mut cluster = forwarding(Options { server_arguments, ..Options::default() });
+    let gateway = ready(setup(&[cluster.port(0)]));
+    let mut subscriber = subscribed(&gateway, "SUBSCRIBE __keyevent@0__:del");
+    let mut cache = tracking(&gateway, "");
+    for step in ["hand-over", "paused", "tapped-killed", "leader-killed"] {
+        let (tapped, leader) = (tapped_follower(&mut cluster, &gateway), cluster.serving_leader());
+        assert!(cluster.client().repeat(&["SET", step, "old"]).is_ok());
+        let is_cached = |seen: BTreeSet<String>| seen == BTreeSet::from(["old".into()]);
+        wait_for("a cached value", PATIENCE, || is_cached(transcript(&mut cache, &format!("GET {step}"))));
+        match step {
+            "hand-over" => cluster.transfer(tapped),
+            "paused" => cluster.server(tapped).pause(),
+            "tapped-killed" => cluster.kill(tapped),
+            _ => cluster.kill(leader),
+        }
+        let others = (0..3).filter(|node| *node != tapped || step != "paused");
+        cluster::Client::new(others.map(|node| cluster.port(node)).collect()).repeat(&["DEL", step]);
+        assert_eq!(next_event(&mut subscriber), format!("__keyevent@0__:del {step}"));
+        await_invalidation(&mut cache, step);
+        match step {
+            "paused" => cluster.server(tapped).resume(),
+            "tapped-killed" => cluster.restart(tapped),
+            _ => continue,
+        }
+        wait_health(cluster.server_at(tapped), "ready");
+    }
+}
+
+#[test]
+fn gateway_that_hears_nothing_invalidates_all_keys_again_and_again() {
+    let _serial = serial(seconds(120));
+    let (mut cluster, gateway) = small_cluster();
+    let mut cache = tracking(&gateway, "BCAST");
+    cluster.server(0).pause();
+    assert_eq!([(); 2].map(|()| cache.receive().unwrap().text()), [ALL_KEYS; 2]);
+    cluster.server(0).resume();
+}
+
+#[test]
+#[ignore = "scripts/upgrade.sh a465030b runs it"]
+fn gateway_refuses_what_needs_writes_while_a_member_runs_release_0_4() {
+    let _serial = serial(seconds(300));
+    let (library, server_arguments) =
+        (Some(released_module("a465030b")), Some("--notify-keyspace-events Egx".into()));
+    let mut cluster =
+        forwarding(Options { library: library.clone(), server_arguments, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()));
+    let mut wide = subscribed(&gateway, "PSUBSCRIBE __key*");
+    let restart = |cluster: &mut Cluster, node, library| {
+        cluster.server(node).terminate();
+        cluster.server(node).upgrade(None, library);
+        cluster.restart(node);
+        wait_health(cluster.server_at(node), "ready");
+    };
+    let is_refused = |command| gateway.connect().run(command).is_error("ERR");
+    for node in 0..3 {
+        for command in
+            ["CLIENT TRACKING on", "SUBSCRIBE __keyevent@0__:del", "CONFIG SET notify-keyspace-events A"]
+        {
+            wait_for(command, PATIENCE, || is_refused(command));
+        }
+        cluster.client().repeat(&["SET", "brief", "v", "PX", "1"]);
+        assert_eq!(next_event(&mut wide), "__keyevent@0__:expired brief");
+        restart(&mut cluster, node, None);
+    }
+    wait_for("the last upgrade to be noticed", PATIENCE, || !is_refused("CLIENT TRACKING on"));
+    let old_gateway = ready(Setup { library: library.clone(), ..setup(&cluster.ports()) });
+    let (mut cache, mut subscriber) =
+        (tracking(&gateway, ""), subscribed(&gateway, "SUBSCRIBE __keyevent@0__:del"));
+    let mut client = old_gateway.connect();
+    assert!(client.run("SET k v").is_ok() && client.run("DEL k").integer() == 1);
+    assert_eq!(next_event(&mut subscriber), "__keyevent@0__:del k");
+
+    // This member replays the records of the log.
+    restart(&mut cluster, 0, library);
+    while cache.receive().is_ok() {}
+    assert!(subscriber.receive().is_err() && gateway.log_text().contains("a member runs release 0.4"));
+    cluster.wait_converged();
+}
