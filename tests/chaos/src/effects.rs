@@ -34,6 +34,7 @@ pub const FLIPPED_IN_SNAPSHOT: &str = "bytes flipped in snapshots";
 pub const FORWARDED: &str = "commands that followers forwarded";
 pub const FULL_ROLLBACKS: &str = "rollbacks by a reload";
 pub const IDLE_CLUSTERS: &str = "idle clusters that closed all forwarding connections";
+pub const INVALIDATED: &str = "cached keys that the gateway invalidated by name";
 pub const JOINED_BY_SEEDS: &str = "nodes that joined by their seeds";
 pub const OVERDUE: &str = "overdue requests that got their reply or a close";
 pub const PARTIAL_ROLLBACKS: &str = "rollbacks of single keys";

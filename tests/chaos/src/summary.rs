@@ -64,7 +64,7 @@ const OPERATIONS: [&str; 12] = [
 ];
 
 /// What must have come of a long run, each with the kind of fault or the feature that brings it about.
-const EFFECTS: [(&str, &str); 51] = [
+const EFFECTS: [(&str, &str); 52] = [
     ("connections torn at a byte", "tear"),
     ("connections cut", "partition"),
     ("messages held back", "partition"),
@@ -112,6 +112,7 @@ const EFFECTS: [(&str, &str); 51] = [
     (effects::RECOVERED, "Forwarding"),
     (effects::COMPARED, "Forwarding"),
     (effects::ABANDONED, "Forwarding"),
+    (effects::INVALIDATED, "Forwarding"),
     (effects::BURSTS, "Forwarding"),
     (effects::IDLE_CLUSTERS, "Forwarding"),
     (effects::RESETS, "reset"),
@@ -119,8 +120,9 @@ const EFFECTS: [(&str, &str); 51] = [
 ];
 
 /// The effects and kinds of faults that a member of the former release prevents.
-const NEVER_IF_MIXED: [&str; 6] = [
+const NEVER_IF_MIXED: [&str; 7] = [
     effects::RECOVERED,
+    effects::INVALIDATED,
     effects::IDLE_CLUSTERS,
     effects::POISONED,
     "endless script",

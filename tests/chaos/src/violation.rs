@@ -54,6 +54,8 @@ pub enum Violation {
     Unexcused { count: usize, first: String },
     #[error("the queue {key} of patient clients: {what}")]
     Jobs { key: String, what: String },
+    #[error("the cache of a client of the gateway still holds {key}, whose write was answered")]
+    StaleCache { key: String },
     #[error("the impatient client of {place} with the list {key}: {what}")]
     Impatient { place: String, key: String, what: String },
     #[error("one command has ended {count} servers, and may cost {allowed}: {command}")]

@@ -3,6 +3,7 @@
 //! Revoked logins and overdue replies are not judged at a node of the former release, which has known faults there.
 
 pub mod backups;
+pub mod caches;
 pub mod changes;
 pub mod impatient;
 pub mod logins;

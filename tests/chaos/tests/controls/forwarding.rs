@@ -1,7 +1,8 @@
-//! The controls of twins, impatient clients, commands that end a server, and the resources of forwarding.
+//! The controls of twins, caches, impatient clients, commands that end a server, and the resources of forwarding.
 
 use cluster::{holds_within, millis, seconds, serial, wait_for, PATIENCE};
 use redisraft_chaos::features::Feature;
+use redisraft_chaos::judges::caches::Caches;
 use redisraft_chaos::judges::impatient::{fault, Outcome};
 use redisraft_chaos::judges::patient::Patients;
 use redisraft_chaos::judges::poison::PoisonCommand;
@@ -11,6 +12,21 @@ use redisraft_chaos::threads::within;
 
 use super::nodes::formed;
 use super::{assert_found, plain};
+
+#[test]
+fn cache_that_tracks_other_keys_than_it_reads_stays_stale() {
+    let _serial = serial(seconds(180));
+    let (mut fleet, _directory) = formed(1, &[Feature::Forwarding]);
+    fleet.start_gateway(PATIENCE).unwrap();
+    let (mut leader, mut round) = (fleet.places()[0].connect(PATIENCE).unwrap(), 0);
+    // A gateway that a loaded machine holds up invalidates all keys.
+    wait_for("a stale key", seconds(120), || {
+        round += 1;
+        let caches = Caches::start(&fleet, round, &["BCAST", "PREFIX", "other"]);
+        wait_for("a write", PATIENCE, || !leader.run(&format!("KEYS tracked:{round}:*")).array().is_empty());
+        caches.judge(&fleet, millis(300)).is_err()
+    });
+}
 
 /// The twin of the gateway is disconnected while its commands wait at a paused leader, which then executes them.
 #[test]
