@@ -154,6 +154,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
             state.serving.bridge.tell_raft(ToNode::NotExecuted { through: index });
         } else if !state.feed_errors.are_met() {
             state.serving.bridge.set_applied(index);
+            state.serving.follower_reads.feed_is_between_entries();
         }
     })?;
     of_the_feed(ctx, c"RAFT.READ", |ctx, through, _| {

@@ -166,6 +166,7 @@ fn begin_turn(ctx: &Ctx, state: &'static MainThread) {
     serving.gate.after_sleep();
     send_away::begin_turn(serving);
     guests::begin_turn(serving);
+    serving.follower_reads.begin_turn();
     state.views.sentinel.begin_turn(ctx, &serving.bridge);
     serving.blocking.begin_turn(ctx);
     serving.roles.begin_turn(&mut Host { ctx, state });

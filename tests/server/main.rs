@@ -58,6 +58,7 @@ mod obstacles;
 mod once;
 mod partition;
 mod pause;
+mod pipelined_reads;
 mod pipelines;
 mod plain_server;
 mod readonly;

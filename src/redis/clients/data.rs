@@ -75,6 +75,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: wait::At
         return result;
     }
     if let Some(result) = forwarding::run(ctx, state, command, &known, attempt) {
+        state.follower_reads.end_confirmation(ctx.client_id()); // later reads must see this command
         return result;
     }
     match known.class {
@@ -245,7 +246,7 @@ fn elsewhere(
     let is = |fact| facts::is(ctx, state, command, attempt, fact);
     let mut verdict = wrapped::elsewhere(known, &status, can_wait, is);
     if verdict == Elsewhere::ReadHere {
-        if let Some(result) = state.follower_reads.ask(ctx, state, command) {
+        if let Some(result) = state.follower_reads.ask(ctx, state, command, known) {
             if state.gate.has_slept() {
                 state.follower_reads.tell(&state.bridge);
             }

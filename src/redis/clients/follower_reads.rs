@@ -5,17 +5,29 @@
 //! the leader's `DEL` arrives. Otherwise a follower whose clock is ahead could hide a key that the leader still shows
 //! to other clients.
 //!
+//! The reads behind it in a pipeline share its confirmation: see `server/dispatch/pipelined_reads.rs`.
+//!
+//! Invariant: a client's socket is not read from the start of its wait to the end of its confirmation.
+//!
 //! Invariant: these clients are blocked only while this node follows, because `REPLICAOF` fails every blocked client.
 
 use crate::model::bridge::Bridge;
+use crate::model::version::Server;
 use crate::redis::acl;
 use crate::redis::clients::{calls, data, slots, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
+use crate::redis::sys::api::info::Section;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{timers, Ctx, Done, OwnedStr, Str};
 use crate::redis::sys::internals::symbols;
-use std::cell::{Cell, RefCell};
+use crate::redis::sys::internals::values::{Databases, Functions};
+use crate::redis::sys::output::Unread;
+use crate::server::commands::Known;
+use crate::server::dispatch::pipelined_reads::{may_run_now, Value};
+use crate::slices::Kind;
+use rustc_hash::FxHashMap;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -25,14 +37,32 @@ const MIN_WAIT_MS: u64 = 100;
 /// A command that waits for its turn in the feed.
 struct Pending {
     number: u64,
+    client: u64,
     blocked: Blocked,
+    unread: Unread,
     words: Vec<OwnedStr>,
     user: User,
     deadline: Instant,
 }
 
+impl Pending {
+    /// The command starts over, without waiting a second time.
+    fn start_over(self, state: &'static Serving) {
+        self.unread.release();
+        self.blocked.wake(data::again(state));
+    }
+}
+
 #[derive(Default)]
 pub struct FollowerReads {
+    server: Option<Server>,
+    /// `None` if the keys of this server cannot be looked at unnoticed.
+    functions: OnceCell<Option<Functions>>,
+    /// The clients whose input is covered by the confirmation of their last wait.
+    confirmed: RefCell<FxHashMap<u64, (Blocked, Unread)>>,
+    is_between_entries: Cell<bool>,
+    /// A database, and whether a field of a hash in it has a time to live. Known only until the feed goes on.
+    field_expiry: Cell<Option<(i32, bool)>>,
     /// In order of their numbers.
     pending: RefCell<VecDeque<Pending>>,
     last: Cell<u64>,
@@ -49,6 +79,10 @@ pub struct FollowerReads {
 }
 
 impl FollowerReads {
+    pub fn new(server: Option<Server>) -> FollowerReads {
+        FollowerReads { server, ..FollowerReads::default() }
+    }
+
     pub fn served(&self) -> u64 {
         self.served.get()
     }
@@ -57,25 +91,89 @@ impl FollowerReads {
         self.following.get()
     }
 
-    /// Blocks the client until the feed executes its command. Returns `None` if the client cannot be blocked.
-    pub fn ask(&self, ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Option<Done> {
+    /// Answers a confirmed read, or blocks the client until the feed executes its command. Returns `None` if the client
+    /// cannot be blocked.
+    pub fn ask(&self, ctx: &Ctx, state: &'static Serving, command: &[&Str], known: &Known) -> Option<Done> {
         if let Some(refusal) = acl::refusal(ctx, command) {
             return Some(ctx.reply_error(&refusal));
         }
-        let user = users::name_of(ctx.client_id()).and_then(User::named)?;
+        let client = ctx.client_id();
+        let is_confirmed = self.confirmed.borrow().contains_key(&client);
+        if is_confirmed && self.may_run_now(ctx, command, known) && !is_fenced(state, command) {
+            self.served.set(self.served.get() + 1);
+            let is_answered =
+                state.slots.checker.is_on() && slots::answer_read(ctx, state, command).is_some();
+            return Some(if is_answered {
+                Done
+            } else {
+                ctx.reply_result(calls::call_in_feed(ctx, state, command))
+            });
+        }
+        self.end_confirmation(client);
+        let user = users::name_of(client).and_then(User::named)?;
         let blocked = Blocked::new(ctx)?;
         let wait_ms = module_settings::current().leader_wait_ms.max(MIN_WAIT_MS);
         let number = self.last.get() + 1;
         self.last.set(number);
         self.pending.borrow_mut().push_back(Pending {
             number,
+            client,
             blocked,
+            unread: Unread::new(client),
             words: command.iter().map(|word| OwnedStr::new(word.bytes())).collect(),
             user,
             deadline: Instant::now() + Duration::from_millis(wait_ms),
         });
         self.run_timer(ctx, state);
         Some(Done)
+    }
+
+    fn may_run_now(&self, ctx: &Ctx, command: &[&Str], known: &Known) -> bool {
+        let find = || Functions::find(ctx, self.server?).ok();
+        let Some(functions) = self.functions.get_or_init(find) else { return false };
+        let (databases, database) = (Databases::new(ctx, functions), ctx.selected_database());
+        let value = |key: &Str| {
+            let open = databases.key(database as u32, key.bytes())?.open()?;
+            Some(Value { time_to_live_ms: open.time_to_live_ms(), is_hash: open.shape().kind == Kind::Hash })
+        };
+        let keys = match known.keys(command.len()) {
+            Some(positions) => positions.map(|at| command[at]).collect(),
+            None => ctx.keys(command),
+        };
+        let fields_expire = || self.fields_expire(ctx, database);
+        may_run_now(known, self.is_between_entries.get(), keys.into_iter().map(value), fields_expire)
+    }
+
+    fn fields_expire(&self, ctx: &Ctx, database: i32) -> bool {
+        let known = self.field_expiry.get().filter(|(known, _)| *known == database);
+        let (_, expire) = known.unwrap_or_else(|| (database, Section::has_field_expiry(ctx, database)));
+        self.field_expiry.set(Some((database, expire)));
+        expire
+    }
+
+    #[inline]
+    pub fn feed_is_in_entry(&self) {
+        self.is_between_entries.set(false);
+    }
+
+    pub fn feed_is_between_entries(&self) {
+        self.is_between_entries.set(true);
+        self.field_expiry.set(None);
+    }
+
+    /// The client's next read needs a new confirmation.
+    pub fn end_confirmation(&self, client: u64) {
+        let ended = self.confirmed.borrow_mut().remove(&client);
+        ended.into_iter().for_each(|(_, unread)| unread.release());
+    }
+
+    /// Ends the confirmations of the clients that the server has unblocked, as it has run their input by now.
+    pub fn begin_turn(&self) {
+        let mut confirmed = self.confirmed.borrow_mut();
+        if !confirmed.is_empty() {
+            let ended = confirmed.extract_if(|_, (blocked, _)| !blocked.is_blocked());
+            ended.for_each(|(_, (_, unread))| unread.release());
+        }
     }
 
     /// Asks for a read without a command, and returns its number. Returns `None` unless the server follows, or
@@ -124,8 +222,9 @@ impl FollowerReads {
     /// Makes all pending reads start over, without waiting a second time.
     pub fn wake_all(&self, state: &'static Serving) {
         for pending in self.pending.take() {
-            pending.blocked.wake(data::again(state));
+            pending.start_over(state);
         }
+        self.confirmed.take().into_values().for_each(|(_, unread)| unread.release());
         state.foreign.restart_reads(state);
     }
 
@@ -145,7 +244,7 @@ impl FollowerReads {
         timers::after(ctx, left, move |ctx| {
             let (reads, now) = (&state.follower_reads, Instant::now());
             while let Some(late) = reads.take_due(|read| read.deadline <= now) {
-                late.blocked.wake(data::again(state)); // a leader may be known, though none answered
+                late.start_over(state); // a leader may be known, though none answered
             }
             reads.timer_runs.set(false);
             reads.run_timer(ctx, state);
@@ -158,19 +257,29 @@ pub fn execute_through(ctx: &Ctx, state: &'static Serving, through: u64) {
     let reads = &state.follower_reads;
     reads.reached.set(through);
     slots::read_if_stale(state);
-    let checker = &state.slots.checker;
+    reads.feed_is_between_entries();
     // The feed may be closed while a slow script runs, and its client must outlive this command.
     symbols::shield(ctx.client_id(), || {
         while let Some(read) = reads.take_due(|read| read.number <= through) {
-            if checker.is_on() && checker.is_fenced(slots::span_of(state, &OwnedStr::borrow_all(&read.words)))
-            {
-                read.blocked.wake(data::again(state)); // it waits at the leader
+            if is_fenced(state, &OwnedStr::borrow_all(&read.words)) {
+                read.start_over(state); // it waits at the leader
                 continue;
             }
             let is_served = read.blocked.attend(|ctx| execute(ctx, state, &read));
             reads.served.set(reads.served.get() + u64::from(is_served));
+            match is_served && !read.blocked.is_waiting() {
+                true => drop(reads.confirmed.borrow_mut().insert(read.client, (read.blocked, read.unread))),
+                false => read.unread.release(),
+            }
         }
     });
+    if !reads.confirmed.borrow().is_empty() {
+        timers::turn_again(); // these clients are not read before the next turn
+    }
+}
+
+fn is_fenced(state: &'static Serving, command: &[&Str]) -> bool {
+    state.slots.checker.is_on() && state.slots.checker.is_fenced(slots::span_of(state, command))
 }
 
 /// Returns `None` if a thread of another module answers later. It sees this entry of the log, or a later committed one.

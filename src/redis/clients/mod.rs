@@ -117,7 +117,7 @@ impl Serving {
             shares_users: Default::default(),
             waiters: Default::default(),
             wind_down: Default::default(),
-            follower_reads: Default::default(),
+            follower_reads: follower_reads::FollowerReads::new(server),
             transactions: Default::default(),
             forwarding: Default::default(),
             gateway,

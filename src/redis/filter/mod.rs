@@ -220,6 +220,7 @@ fn refuses_guest(state: &Serving, command: &Filtered) -> bool {
 fn of_feed(module: &MainThread, command: &mut Filtered) {
     let kind = module.serving.table.borrow().fed(command.word(1).unwrap_or_default());
     module.feed_errors.before(module.serving.context, kind);
+    module.serving.follower_reads.feed_is_in_entry();
     if command.word(2) == Some(KEY) {
         doubt(module.serving);
         listeners::note_gap(module.serving, command, 1); // its channel has the name of that key

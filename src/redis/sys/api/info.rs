@@ -5,7 +5,7 @@ use crate::model::capabilities::Capabilities;
 use crate::model::version::Server;
 use crate::resp::{info_databases, info_field, DatabaseInfo};
 use redis_module::raw::RedisModuleServerInfoData;
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 
 /// One section, read without a command: the server's statistics and monitors do not see it.
 pub struct Section<'c>(&'c Ctx, *mut RedisModuleServerInfoData);
@@ -23,6 +23,13 @@ impl<'c> Section<'c> {
             (!value.is_null()).then(|| CStr::from_ptr(value))
         };
         value?.to_str().ok()?.parse().ok()
+    }
+
+    /// Whether any hash field in this database has a time to live.
+    pub fn has_field_expiry(ctx: &Ctx, database: i32) -> bool {
+        let name = CString::new(format!("db{database}")).expect("a number has no zero byte");
+        let line: Option<String> = Section::of(ctx, c"keyspace").field(&name);
+        line.is_none_or(|line| lists_field_expiry(&format!("db{database}:{line}")))
     }
 }
 
@@ -62,8 +69,12 @@ pub fn replication_position(ctx: &Ctx) -> Result<(String, u64), String> {
 
 /// Whether any hash field has a time to live.
 pub fn has_field_expiry(ctx: &Ctx) -> bool {
+    lists_field_expiry(&section(ctx, "keyspace").unwrap_or_default())
+}
+
+fn lists_field_expiry(keyspace: &str) -> bool {
     let has_some = |it: DatabaseInfo| it.count("subexpiry") > 0 || it.count("keys_with_volatile_items") > 0;
-    info_databases(&section(ctx, "keyspace").unwrap_or_default()).any(has_some)
+    info_databases(keyspace).any(has_some)
 }
 
 /// The number of errors that the server would have sent to its master.

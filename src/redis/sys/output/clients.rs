@@ -39,6 +39,21 @@ impl Pinned {
     }
 }
 
+/// The server does not read from this client's socket, but still writes to it.
+#[must_use]
+pub struct Unread(u64);
+
+impl Unread {
+    pub fn new(id: u64) -> Unread {
+        with_client(id, gate::Gate::pin_reads);
+        Unread(id)
+    }
+
+    pub fn release(self) {
+        with_client(self.0, gate::Gate::unpin_reads);
+    }
+}
+
 /// Whether the server has output for the client that it has not written.
 pub fn has_replies(id: u64) -> bool {
     Client::with(id, |client| client.has_replies()) == Some(true)

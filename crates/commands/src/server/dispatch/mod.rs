@@ -27,6 +27,7 @@
 
 pub mod blocking;
 pub mod local;
+pub mod pipelined_reads;
 pub mod recording;
 pub mod stopped;
 pub mod wrapped;

@@ -88,6 +88,8 @@ pub struct Connection {
     pub pins: u32,
     /// The pins hold back only reads. The server may write up to the placeholder at this address.
     pub writes_up_to: Option<usize>,
+    /// The server may write but not read, until so many of these pins are removed.
+    pub read_pins: u32,
     /// The server may neither read nor write while there is a doubt.
     pub doubt: Doubt,
     /// The same for good (B4).
@@ -155,7 +157,7 @@ impl Connection {
     }
 
     pub fn refuses_reads(&self) -> bool {
-        self.pins > 0 || self.is_shut()
+        self.pins > 0 || self.read_pins > 0 || self.is_shut()
     }
 
     pub fn is_detained(&self) -> bool {
@@ -261,6 +263,7 @@ impl Connection {
             client: self.client,
             in_parcel: self.in_parcel,
             pins: self.pins,
+            read_pins: self.read_pins,
             is_listed: self.is_listed,
             is_cut: true,
             ..Connection::default()

@@ -495,6 +495,16 @@ impl Gate {
         }
     }
 
+    /// Refuses the reads of the connection until [`Gate::unpin_reads`] has been called as often.
+    pub fn pin_reads(&mut self, client: Client) {
+        connection_of(&mut self.connections, client).read_pins += 1;
+    }
+
+    pub fn unpin_reads(&mut self, client: Client) {
+        connection_of(&mut self.connections, client).read_pins -= 1;
+        self.note_change(client.socket);
+    }
+
     /// Until [`Gate::end_flush`] the client's output is taken as far as the limits have room for it, even if its socket is
     /// full or much is uncommitted. A receipt has only the replies that were written in the turn of their effects.
     pub fn begin_flush(&mut self, client: Client) {

@@ -1,0 +1,107 @@
+//! Pipelined reads after `READONLY` share a confirmation of the leader.
+
+use cluster::{millis, seconds, serial, wait_for, Cluster, Connection, Fault, Options, PATIENCE};
+
+/// The leader stays the same, however busy the machine is.
+fn steady(options: Options) -> Cluster {
+    let arguments =
+        ["election-timeout=10000", "leader-wait-ms=30000", "disk-stall-limit=0", "follower-proxy=yes"];
+    Cluster::start_with(&Options { module_arguments: arguments.map(str::to_owned).to_vec(), ..options })
+}
+
+fn readonly(cluster: &Cluster, node: usize) -> Connection {
+    let mut connection = cluster.connect(node);
+    assert!(connection.run("READONLY").is_ok());
+    connection
+}
+
+/// Sends the lines in one write, and returns their replies.
+fn pipeline(connection: &mut Connection, lines: &[&str]) -> Vec<String> {
+    connection.send_raw((lines.join("\r\n") + "\r\n").as_bytes()).unwrap();
+    lines.iter().map(|_| connection.receive().unwrap().text()).collect()
+}
+
+fn confirmations(cluster: &Cluster, node: usize) -> u64 {
+    let statistics = cluster.connect(node).run("INFO commandstats").text().to_lowercase();
+    let calls = statistics.split_once("cmdstat_raft.read:calls=").and_then(|(_, rest)| rest.split_once(','));
+    calls.map_or(0, |(calls, _)| calls.parse().unwrap())
+}
+
+#[test]
+fn pipeline_needs_few_confirmations_and_sees_its_own_writes() {
+    let _serial = serial(seconds(180));
+    for io_threads in [1, 2] {
+        let mut cluster = steady(Options { size: 2, io_threads: Some(io_threads), ..Options::default() });
+        let follower = cluster.follower();
+        let mut reader = readonly(&cluster, follower);
+        pipeline(&mut reader, &["SET k 0", "SET lasting 1 EX 1000", "HSET h f 2"]);
+        wait_for("a read at the follower", PATIENCE, || {
+            reader.run("GET k").text() == "0" && confirmations(&cluster, follower) > 0
+        });
+        // The server takes these in several reads of its socket.
+        let (before, lines) = (
+            confirmations(&cluster, follower),
+            ["GET k", "GET lasting", "HGET h f", "EXISTS none"].repeat(1000),
+        );
+        assert_eq!(pipeline(&mut reader, &lines), ["0", "1", "2", "0"].repeat(1000));
+        let needed = confirmations(&cluster, follower) - before;
+        assert!(needed < 100, "{needed} confirmations");
+
+        let lines =
+            ["GET k", "GET k", "INCR k", "GET k", "SELECT 1", "EXISTS k", "SELECT 0", "DBSIZE", "GET k"];
+        assert_eq!(pipeline(&mut reader, &lines), ["0", "0", "1", "1", "OK", "0", "OK", "3", "1"]);
+    }
+}
+
+/// The follower sleeps with a confirmation in its feed. Meanwhile it is cut off, a write is answered, and a second read comes.
+#[test]
+fn confirmation_does_not_cover_a_read_that_arrives_later() {
+    let _serial = serial(seconds(180));
+    let mut cluster = steady(Options { proxied: true, ..Options::default() });
+    let (leader, follower, ids) = (cluster.leader(), cluster.follower(), cluster.ids());
+    let (mut writer, mut reader, mut sleeper) =
+        (cluster.connect(leader), readonly(&cluster, follower), cluster.connect(follower));
+    assert!(writer.run("SET k old").is_ok());
+    wait_for("a read at the follower", PATIENCE, || {
+        reader.run("GET k").text() == "old" && confirmations(&cluster, follower) > 0
+    });
+    cluster.isolate(&ids, follower, Fault::Stall);
+    reader.send(&["GET", "k"]).unwrap();
+    cluster.wait_blocked(follower, 1);
+    sleeper.send(&["DEBUG", "SLEEP", "1.5"]).unwrap();
+    std::thread::sleep(millis(200));
+    cluster.proxy().heal_all();
+    std::thread::sleep(millis(500));
+    cluster.isolate(&ids, follower, Fault::Stall);
+    assert!(writer.run("SET k new").is_ok());
+    reader.send(&["GET", "k"]).unwrap();
+    assert!(sleeper.receive().unwrap().is_ok());
+    std::thread::sleep(millis(200));
+    cluster.proxy().heal_all();
+    reader.receive().unwrap();
+    assert_eq!(reader.receive().unwrap().text(), "new");
+}
+
+#[test]
+fn later_reads_of_a_pipeline_see_what_the_leader_has_not_expired() {
+    let _serial = serial(seconds(180));
+    let mut cluster = steady(Options { size: 2, ..Options::default() });
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let (mut writer, mut reader) = (cluster.connect(leader), readonly(&cluster, follower));
+    wait_for("a read at the follower", PATIENCE, || {
+        !reader.run("GET k").is_error("") && confirmations(&cluster, follower) > 0
+    });
+    // Servers before Redis 7.4 and Valkey 9 refuse `HPEXPIRE`, and keep the field.
+    pipeline(
+        &mut writer,
+        &[
+            "DEBUG SET-ACTIVE-EXPIRE 0",
+            "SET k 1",
+            "HSET h f 3",
+            "HPEXPIRE h 300 FIELDS 1 f",
+            "SET brief 2 PX 300",
+        ],
+    );
+    std::thread::sleep(millis(400));
+    assert_eq!(pipeline(&mut reader, &["GET k", "GET brief", "HGET h f", "GET k"]), ["1", "2", "3", "1"]);
+}
