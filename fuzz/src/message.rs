@@ -10,6 +10,7 @@ use redisraft::link::{self, OutFrame};
 use redisraft::log::{Entry, Kind, Secrets};
 use redisraft::model::address::Addresses;
 use redisraft::model::rollback::{Key, KeyState};
+use redisraft::model::status::gateways::{GatewayFacts, Gateways};
 use redisraft::node::frames::{
     entry_meta, ComparisonFrame, Encoded, EntryFrame, Facts, ForkFrame, Frame, MembershipFrame, Presence,
     PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame, SliceId,
@@ -124,7 +125,11 @@ pub fn seeds() -> Seeds {
         clients: "localhost:5001".into(),
         peers: "[::1]:15001".into(),
     });
-    let facts = Facts { server: "redis 8.0.2".parse().ok(), applied: 8, ..Facts::default() };
+    let server = "redis 8.0.2".parse().ok();
+    let gateway =
+        GatewayFacts { address: "10.0.0.1:6379".into(), module: "0.5.0".into(), server, clients: 2 };
+    let gateways = Gateways { listed: vec![gateway], unlisted: 1 }.into();
+    let facts = Facts { server, applied: 8, gateways, ..Facts::default() };
     let fetched = EntryFrame::Fetched(position, Some(entry(8, b"lost")));
     let part = SnapshotFrame::Part { id, offset: 0, bytes: Bytes::from_static(b"part") };
     let addresses = Addresses::new("localhost:5001", "localhost:15001");

@@ -5,7 +5,9 @@ use crate::model::errors::GATEWAY;
 use crate::redis::acl;
 use crate::redis::admin::{self, debug, denied, groups, membership, restore, restoring, rights, shutdown};
 use crate::redis::clients::wait::Attempt;
-use crate::redis::clients::{data, effect, follower_reads, forwarding, once, self_test, send_away, slots};
+use crate::redis::clients::{
+    data, effect, follower_reads, forwarding, once, registry, self_test, send_away, slots,
+};
 use crate::redis::config::server_settings;
 use crate::redis::dataset::lapses;
 use crate::redis::main_thread::get;
@@ -188,6 +190,9 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     create(ctx, c"RAFT.FORWARD", flags, |ctx, words| match words {
         [_, verb, index, keys @ ..] if verb.bytes() == crate::server::forwarding::SINCE => {
             admin::watches::since_command(ctx, get().admin, index, keys)
+        }
+        [_, verb, request @ ..] if verb.bytes() == crate::server::registry::VERB => {
+            registry::serve(ctx, get().serving, request)
         }
         _ => forwarding::forward_command(ctx, get().serving, words, get().admin.sharing.is_in_the_log()),
     })?;

@@ -1,12 +1,14 @@
 //! Callbacks of the server's event loop: each turn handles the raft thread's messages and closes a batch.
 
 use crate::halt;
-use crate::model::bridge::{ToLinks, ToMain, ToRuntime};
+use crate::model::bridge::{ToLinks, ToMain, ToRuntime, REPORT_CONNECTION};
 use crate::model::settings::Settings;
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{group_users, logins, restoring};
-use crate::redis::clients::{description, forwarding, gateway, guests, listeners, send_away, slots};
+use crate::redis::clients::{
+    description, forwarding, gateway, guests, listeners, registry, send_away, slots,
+};
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
@@ -35,6 +37,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             listeners::look(ctx, state.serving);
             state.serving.gateway.iter().for_each(|subscribers| subscribers.look(ctx, state.serving));
             description::compare(ctx, state.serving);
+            registry::look(state.serving);
             health::watch_margin(&state.views);
             state.views.obstacles.look(ctx, state.admin);
             state.views.usage.look(ctx, &state.serving.bridge);
@@ -135,6 +138,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Outage { epoch, refuses_writes } => state.serving.gate.set_outage(epoch, refuses_writes),
         ToMain::LeaderChanged => {
             state.admin.sharing.leader_changed(state.admin);
+            state.serving.reports.leader_changed();
             state.views.sentinel.leader_changed(ctx, state.serving);
             let status = state.serving.bridge.status();
             if crate::server::routing::leader_elsewhere(&status).is_some() {
@@ -151,6 +155,9 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Changes(call, outcome) => state.admin.readers.receive(call, outcome),
         ToMain::Heard(heard) => gateway::deliver(ctx, state.serving, heard),
         ToMain::BarrierPassed(barrier) => state.serving.follower_reads.pass(barrier),
+        ToMain::Forwarded(report) if report.client == REPORT_CONNECTION => {
+            state.serving.reports.on_forwarded(report)
+        }
         ToMain::Forwarded(forwarded) => {
             state.serving.forwarding.sender().answered(&mut forwarding::host(state.serving), forwarded)
         }
@@ -182,6 +189,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     thread_reads::end_turn();
     forwarding::mirror::end_turn(ctx, serving);
     handle_messages(ctx, state);
+    registry::end_turn(serving);
     state.admin.readers.end_turn(serving);
     serving.roles.end_turn(&mut Host { ctx, state });
     timers::turn(ctx);

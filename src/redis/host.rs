@@ -62,6 +62,7 @@ impl roles::Host for Host<'_> {
         state.serving.waiters.wake_all();
         state.admin.readers.end_waits();
         state.serving.follower_reads.wake_all(state.serving);
+        state.serving.reports.end_waits();
         state.serving.forwarding.sender().end_waits(&mut forwarding::host(state.serving));
         state.serving.foreign.end_waits(self.ctx, state.serving) || blocked::are_waking()
     }

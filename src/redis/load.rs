@@ -281,6 +281,7 @@ fn start(
         views: Views {
             admin,
             replicas: Arc::default(),
+            keyspace: Default::default(),
             margin: Default::default(),
             obstacles: Default::default(),
             usage: Default::default(),

@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod health;
 pub mod help;
 pub mod info;
+pub mod keyspace;
 pub mod overview;
 pub mod replication;
 pub mod sentinel;

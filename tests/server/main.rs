@@ -66,6 +66,7 @@ mod reads;
 mod receipts;
 mod recordings;
 mod recover;
+mod registry;
 mod released;
 mod reload;
 mod removed;

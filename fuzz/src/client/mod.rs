@@ -1,6 +1,8 @@
 //! What the module reads of its clients' commands: what a command is, whether it blocks, what scripts hide, `CLUSTER`,
-//! `RAFT.ONCE`, `RAFT.CHANGES`, names of members, logins, and the ports for Sentinel clients and for replicas.
+//! `RAFT.ONCE`, `RAFT.CHANGES`, names of members, logins, requests to the registry, and the ports for Sentinel clients
+//! and for replicas.
 
+mod registry;
 mod replica;
 
 use crate::errors::one_short_line;
@@ -49,6 +51,7 @@ static TABLE: LazyLock<CommandTable> =
 pub fn check(data: &[u8]) {
     let words: Vec<&[u8]> = data.split(|byte| *byte == b'\n').collect();
     LazyLock::force(&TABLE);
+    registry::check(&words);
     // Two sessions, whose replies may be much longer than their commands.
     within(12 * MAX_BUFFER_BYTES + 64 * data.len(), || sentinel_port(&follower(), &words));
     within((64 << 10) + 64 * data.len(), || {
@@ -280,6 +283,8 @@ pub fn seeds() -> Seeds {
             "PING\nSYNC\nAUTH ann secret\nREPLCONF rdb-only 1 rdb-filter-only x\nINFO\nPSYNC id 15\n",
         ),
         ("replica-without-password", "AUTH wrong\nINFO\nPSYNC ? -1\n"),
+        ("report", "REPORT\n7\ngateway\n6379\n0.5.0\nredis 8.8.0\n2\nchannel\na\n1\npattern\na*\n2"),
+        ("pubsub", "PUBSUB\nSHARDCHANNELS\na*"),
         ("slots", "SLOTS"),
         ("sentinel", "HELLO 3\nSENTINEL REPLICAS mymaster\nPSUBSCRIBE [-+]s*\nUNSUBSCRIBE\nINFO\n"),
         ("replicas", "REPLICAS\nc356cbaed2f99a897958a23567ebe5bcd8a30831"),

@@ -9,8 +9,8 @@ use crate::model::touched::name_of;
 use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::{
-    blocking, calls, description, facts, foreign, forwarding, lone_multi, once, redirect, slots, tracking,
-    transactions, wait, wind_down, Serving,
+    blocking, calls, description, facts, foreign, forwarding, lone_multi, once, redirect, registry, slots,
+    tracking, transactions, wait, wind_down, Serving,
 };
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
@@ -174,6 +174,9 @@ fn call_and_reply(
         ReplyFact::IsOutOfMemory => reply.is_error() && reply.bytes().starts_with(b"OOM"),
     });
     match answer {
+        Answer::Reply if known.class == Class::Publish => {
+            registry::reply_to_message(ctx, state, command, &reply)
+        }
         Answer::Reply => reply.forward(ctx),
         Answer::ReplyUnlessRetry => {
             once::answer_retry(ctx, state, command).unwrap_or_else(|| reply.forward(ctx))

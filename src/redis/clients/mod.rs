@@ -19,6 +19,7 @@ pub mod once;
 pub mod pause;
 pub mod quirks;
 pub mod redirect;
+pub mod registry;
 pub mod results;
 pub mod self_test;
 pub mod send_away;
@@ -68,6 +69,7 @@ pub struct Serving {
     pub forwarding: Forwarding<forwarding::Real>,
     /// `None` unless this server is a gateway.
     pub gateway: Option<gateway::Subscribers>,
+    pub reports: registry::Reports,
     pub description: description::Description,
     pub mirror: forwarding::mirror::Mirror,
     pub blocking: blocking::Blocking,
@@ -121,6 +123,7 @@ impl Serving {
             transactions: Default::default(),
             forwarding: Default::default(),
             gateway,
+            reports: registry::Reports::new(server),
             description: Default::default(),
             mirror: Default::default(),
             blocking: Default::default(),
@@ -194,10 +197,10 @@ impl Serving {
         self.description.forget(client);
         self.gateway.iter().for_each(|subscribers| subscribers.forget(client));
         self.logins.borrow_mut().forget(client);
+        self.reports.forget(client);
         self.pause.forget(client);
         self.wind_down.workers.forget(client);
         self.tracking.trackers.borrow_mut().forget(client);
-        self.mirror.patterns.borrow_mut().unsubscribe(client, &[]);
         self.forwarding.forget(&mut forwarding::host(self), client);
     }
 }

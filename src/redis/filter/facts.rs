@@ -2,7 +2,7 @@
 
 use crate::redis::acl;
 use crate::redis::admin::logins;
-use crate::redis::clients::{listeners, Serving};
+use crate::redis::clients::{listeners, registry, Serving};
 use crate::redis::config::server_settings;
 use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, users};
@@ -15,6 +15,7 @@ use crate::server::commands::{Class, Known};
 use crate::server::dispatch::{self, local, Fact};
 use crate::server::gateways::{hears_no_writes, member_server};
 use crate::server::{refusals, scripts};
+use crate::views::keyspace;
 use crate::views::replication::changes_info;
 
 /// `client` is `None` for a script or a module. Forwarding, workers and the slot are asked by the caller.
@@ -39,6 +40,10 @@ pub fn is(
         Fact::IsBehind => state.bridge.is_behind(),
         Fact::IsQueuing => client.is_some_and(api::is_in_transaction),
         Fact::IsNode => client.is_some_and(|id| state.forwarding.nodes.has(id)),
+        Fact::CountsOthers => client.is_some_and(|id| {
+            registry::receivers_elsewhere(state, id, word(0).unwrap_or_default(), word(1).unwrap_or_default())
+                > 0
+        }),
         Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted | Fact::IsWithheld => false,
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
@@ -93,7 +98,9 @@ pub fn of_local(module: &MainThread, command: &Filtered, fact: local::Fact) -> b
         }
         local::Fact::IsQueuing => command.sender_id().is_some_and(api::is_in_transaction),
         local::Fact::IsShared => admin.sharing.sees(admin, &command.words(), command.sender_id()),
-        local::Fact::ChangesInfo => changes_info(arguments()),
+        local::Fact::ChangesInfo => {
+            changes_info(arguments()) || state.gateway.is_some() && keyspace::is_shown(arguments())
+        }
         local::Fact::DelaysShutdown => admin.shutdown.takes(admin, &arguments().collect::<Vec<_>>()),
         local::Fact::IsGroup => state.slots.is_group(),
         local::Fact::IsPlain => topology::looks(state, command.sender_id()).is_plain,

@@ -1,6 +1,6 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
-use crate::redis::clients::{forwarding, gate, listeners, slots, Serving};
+use crate::redis::clients::{forwarding, gate, listeners, registry, slots, Serving};
 use crate::redis::sys::api::{self, users, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::replay::field_expiry::lets_fields_expire;
@@ -10,6 +10,7 @@ use crate::server::gate::Hears;
 use crate::server::listeners::begins_to_listen;
 use crate::server::pause::Ending;
 use crate::server::proofs;
+use crate::server::registry::Change;
 use crate::server::tracking::Mode;
 use crate::server::workers::is_pop;
 
@@ -22,9 +23,12 @@ pub fn note(state: &'static Serving, command: &Filtered) {
         command.sender().into_iter().for_each(|it| state.clients.change(it.id(), |client| client.runs(step)))
     };
     note_listener(state, command);
+    if let Some(change) = Change::of(name) {
+        registry::note_change(state, command, change);
+    }
     if let Some(client) = (is(b"reset") && count == 1).then(|| command.sender_id()).flatten() {
         state.tracking.trackers.borrow_mut().doubt(client);
-        state.mirror.patterns.borrow_mut().unsubscribe(client, &[]);
+        registry::note_reset(state, client);
         state.clients.change(client, |client| client.leaves_untouched = false);
     }
     match Step::of(name) {
@@ -47,9 +51,6 @@ pub fn note(state: &'static Serving, command: &Filtered) {
         _ if is(b"select") && count == 2 => note_database(state, command, word(1)),
         _ if is(b"eval") || is(b"eval_ro") || is(b"script") => {
             forwarding::mirror::note_script(state, command)
-        }
-        _ if is(b"psubscribe") && count > 1 || is(b"punsubscribe") => {
-            forwarding::mirror::note_patterns(state, command)
         }
         _ if is(b"client") && count == 3 && command.has(1, "no-touch") => note_touching(state, command),
         _ if is(b"client") && count > 2 && (command.has(1, "tracking") || command.has(1, "caching")) => {

@@ -21,7 +21,7 @@
 //! | `ACL LOAD` | `RAFT.ACL ACL LOAD`, which gives them to everybody again |
 //! | a change of users or settings that are shared | `RAFT.ACL ACL SETUSER ..`, which asks the cluster |
 //! | `ACL SAVE`, `CONFIG REWRITE` | `RAFT.ACL ACL SAVE`, which keeps them out of the file |
-//! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, .. | `RAFT.TOPOLOGY CLUSTER ..` |
+//! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, ..; `PUBSUB` on a plain server | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `server/guests.rs` |
@@ -34,6 +34,7 @@
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
 //! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT ..`, which corrects that, by [`see_all`] |
 //! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose reply waits for the disk |
+//! | `PUBLISH` whose count includes subscribers at other servers | `RAFT PUBLISH ..`, which adds them: see `server/registry/` |
 //! | `CLIENT UNBLOCK <id>` of a client that was just served | `CLIENT UNBLOCK 0`, which matches no client |
 //! | `COMMAND GETKEYS RAFT.ONCE ..`, if the server cannot ask the module | the same for the inner command |
 //! | any other command, and one that the server will refuse itself | untouched |

@@ -9,7 +9,7 @@ use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::views::Views;
 use crate::views::health;
 use crate::views::overview::names::Name;
-use crate::views::overview::{groups, map, table, Overview};
+use crate::views::overview::{gateways, groups, map, table, Overview};
 
 pub fn health_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
     let status = state.serving.bridge.status();
@@ -66,6 +66,7 @@ pub fn status_command(ctx: &Ctx, state: &Admin, words: &[&Str]) -> Done {
     let status = state.serving.bridge.status();
     let mut reply = reply(&Overview::of(&status), &own_verdict(state, &status));
     state.serving.slots.map().inspect(|map| groups::add_to(&mut reply, map));
+    gateways::add_to(&mut reply, &status);
     ctx.reply_tree(&reply)
 }
 

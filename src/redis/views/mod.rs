@@ -3,6 +3,7 @@
 pub mod fields;
 pub mod health;
 pub mod obstacles;
+pub mod pubsub;
 pub mod sentinel;
 pub mod topology;
 pub mod usage;
@@ -16,6 +17,8 @@ pub struct Views {
     pub admin: &'static Admin,
     pub replicas: Arc<crate::replicas::Counters>,
     pub margin: RefCell<Watch>,
+    /// On a gateway: the last `INFO keyspace` that a leader has answered.
+    pub keyspace: RefCell<String>,
     pub obstacles: obstacles::Obstacles,
     pub usage: usage::MemoryUsage,
     pub sentinel: sentinel::Sentinel,

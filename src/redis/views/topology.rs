@@ -6,16 +6,18 @@ use crate::model::status::{State, Status};
 use crate::model::tree::Tree;
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Attempt};
-use crate::redis::clients::{send_away, Serving};
+use crate::redis::clients::{registry, send_away, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, Str};
 use crate::redis::sys::internals::hello;
-use crate::redis::views::{fields, Views};
+use crate::redis::views::{fields, pubsub, Views};
+use crate::resp::{parse_part, Part};
 use crate::server::commands::Class;
 use crate::server::library::Looks;
+use crate::server::registry::{Outcome, Query, Request};
 use crate::views::info::metrics;
 use crate::views::Answer;
-use crate::views::{cluster, replication};
+use crate::views::{cluster, keyspace, replication};
 
 /// `words`: `RAFT.TOPOLOGY` and the wrapped command.
 pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -> Done {
@@ -23,11 +25,19 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
     let [_, name, arguments @ ..] = words else { return ctx.wrong_arity() };
     let status = current_status(&state.bridge);
     let name = name.bytes().to_ascii_lowercase();
-    let Looks { cluster_enabled, is_lone_master, .. } = looks(state, Some(ctx.client_id()));
-    if name == b"info" {
-        return replace_reply(ctx, &words[1..], |own| {
-            Some(Tree::Verbatim(replication::info(&own.text(), &status, cluster_enabled, is_lone_master)))
+    let Looks { is_plain, is_lone_master, .. } = looks(state, Some(ctx.client_id()));
+    let arguments: Vec<&[u8]> = arguments.iter().map(|word| word.bytes()).collect();
+    if name == b"info" && state.gateway.is_some() && keyspace::is_shown(arguments.iter().copied()) {
+        return registry::ask(ctx, state, words, Request::Keyspace, move |ctx, words, outcome| {
+            remember_keyspace(views, &outcome);
+            info(ctx, views, &words[1..], &current_status(&state.bridge))
         });
+    }
+    if name == b"info" {
+        return info(ctx, views, &words[1..], &status);
+    }
+    if let Some(query) = (name == b"pubsub" && is_plain).then(|| Query::parse(&arguments)).flatten() {
+        return pubsub::run(ctx, state, words, query);
     }
     if name == b"role" {
         return replace_reply(ctx, &words[1..], |_| replication::role(&status, is_lone_master));
@@ -44,7 +54,6 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
             return ctx.reply_error("ERR This instance has cluster support disabled")
         }
         b"cluster" => {
-            let arguments: Vec<&[u8]> = arguments.iter().map(|word| word.bytes()).collect();
             let map = state.slots.map();
             let mut answer =
                 cluster::answer(&status, map.as_deref(), &arguments, announces_tls(ctx, &status));
@@ -66,6 +75,27 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
         _ => {}
     }
     ctx.reply_status("OK")
+}
+
+fn info(ctx: &Ctx, views: &Views, command: &[&Str], status: &Status) -> Done {
+    let Looks { cluster_enabled, is_lone_master, .. } = looks(views.admin.serving, Some(ctx.client_id()));
+    replace_reply(ctx, command, |own| {
+        let text = replication::info(&own.text(), status, cluster_enabled, is_lone_master);
+        Some(Tree::Verbatim(keyspace::fill(&text, &views.keyspace.borrow())))
+    })
+}
+
+/// While no leader answers, a gateway shows the last numbers: an empty section would say that all keys are gone.
+fn remember_keyspace(views: &Views, outcome: &Outcome) {
+    match outcome {
+        Outcome::Reply(reply) => {
+            if let Ok(Some((Part::Bulk(text), _))) = parse_part(reply) {
+                views.keyspace.replace(String::from_utf8_lossy(text).into());
+            }
+        }
+        Outcome::Local => drop(views.keyspace.take()),
+        Outcome::NoLeader => {}
+    }
 }
 
 /// How this node describes itself to a client, or to any that is not known.

@@ -4,6 +4,7 @@
 //! All of it is computed from the published [`Status`], so it needs no leader and never waits.
 
 mod condition;
+pub mod gateways;
 pub mod groups;
 pub mod map;
 mod margin;

@@ -14,8 +14,8 @@ use crate::text::size;
 pub(super) const MAX_COLUMNS: usize = 96;
 /// The last column is left out if no member takes backups.
 const HEADINGS: [&str; 9] = ["NODE", "ID", "ROLE", "STATE", "LAG", "MODULE", "SERVER", "DISK FREE", "BACKUP"];
-const GAP: &str = "  ";
-const UNKNOWN: &str = "unknown";
+pub(super) const GAP: &str = "  ";
+pub(super) const UNKNOWN: &str = "unknown";
 
 /// `own` is this node's verdict on itself.
 pub fn reply(overview: &Overview, own: &Result<(), String>) -> Tree {

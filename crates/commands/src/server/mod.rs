@@ -15,6 +15,7 @@ pub mod once;
 pub mod pause;
 pub mod proofs;
 pub mod refusals;
+pub mod registry;
 pub mod roles;
 pub mod routing;
 pub mod scripts;

@@ -254,6 +254,10 @@ pub enum ToLinks {
     EndForward { client: u64 },
 }
 
+/// The connection of the forwarding links on which the main thread reports to the leader's registry. Those of clients are
+/// numbered from 1.
+pub const REPORT_CONNECTION: u64 = u64::MAX - 1;
+
 /// A message from the raft thread to the main thread. Messages are handled in order.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ToMain {

@@ -3,6 +3,7 @@
 //! A fact that cannot be known is `None`; it is shown as `-1`, never guessed.
 
 pub mod backups;
+pub mod gateways;
 pub mod health;
 pub mod outlook;
 

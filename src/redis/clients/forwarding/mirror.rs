@@ -1,12 +1,12 @@
-//! Mirrors the scripts and the patterns of this node's server. The filter sees their commands before the server has accepted them, so
+//! Mirrors the scripts of this node's server. The filter sees their commands before the server has accepted them, so
 //! the server is asked at the end of the turn.
 
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{self, users, Ctx, How};
+use crate::redis::sys::api::{self, Ctx, How};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::resp::Reply;
-use crate::server::forwarding::{hash_of, Hash, Patterns, Use};
+use crate::server::forwarding::{hash_of, Hash, Use};
 use std::cell::RefCell;
 
 enum Doubt {
@@ -18,7 +18,6 @@ enum Doubt {
 pub struct Mirror {
     /// Each with the client that has sent the command.
     scripts: RefCell<Vec<(Option<u64>, Doubt)>>,
-    pub patterns: RefCell<Patterns>,
 }
 
 /// To be called for `EVAL`, `EVAL_RO` and `SCRIPT`, whoever sends them to this node's server.
@@ -41,25 +40,7 @@ pub fn note_script(state: &Serving, command: &Filtered) {
     state.mirror.scripts.borrow_mut().push((command.sender_id(), doubt));
 }
 
-/// To be called for `PSUBSCRIBE` and `PUNSUBSCRIBE`.
-pub fn note_patterns(state: &Serving, command: &Filtered) {
-    let Some(client) = command.sender_id().filter(|id| !users::is_denied_to(*id, None, &command.words()))
-    else {
-        return;
-    };
-    let patterns: Vec<&[u8]> = (1..).map_while(|at| command.word(at)).collect();
-    match command.has(0, "psubscribe") {
-        true => state.mirror.patterns.borrow_mut().subscribe(client, &patterns),
-        false => state.mirror.patterns.borrow_mut().unsubscribe(client, &patterns),
-    }
-}
-
 pub fn end_turn(ctx: &Ctx, state: &Serving) {
-    state
-        .mirror
-        .patterns
-        .borrow_mut()
-        .settle(|client| api::has_run_all(client).then(|| api::is_subscribed(client)));
     if state.mirror.scripts.borrow().is_empty() {
         return;
     }

@@ -11,7 +11,7 @@ use crate::model::clock;
 use crate::model::status::Status;
 use crate::redis::acl;
 use crate::redis::clients::wait::Attempt;
-use crate::redis::clients::{data, description, facts, listeners, redirect, tracking, Serving};
+use crate::redis::clients::{data, description, facts, listeners, redirect, registry, tracking, Serving};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
@@ -267,10 +267,7 @@ impl Host<Real> for Server<'_> {
     }
 
     fn subscribers(&self, channel: &[u8], is_sharded: bool) -> i64 {
-        let question: &[u8] = if is_sharded { b"SHARDNUMSUB" } else { b"NUMSUB" };
-        let pair = self.ctx.call_words(How::PLAIN, &[&b"PUBSUB"[..], question, channel]);
-        let by_name: i64 = pair.and_then(|pair| pair.to_reply().elements().get(1)?.number()).unwrap_or(0);
-        by_name + if is_sharded { 0 } else { self.state.mirror.patterns.borrow().count(channel) }
+        registry::receivers_here(self.ctx, self.state, channel, is_sharded) as i64
     }
 
     fn publish_here(&mut self, words: &[&[u8]]) -> Option<i64> {

@@ -37,13 +37,15 @@ fn has_any_flag(client: u64, flags: u32) -> bool {
 
 /// Whether a connected client counts as local for the server: by a Unix socket, `127.0.0.1` or `::1`.
 pub fn is_local(client: u64) -> bool {
-    let is_loopback = |info: raw::RedisModuleClientInfo| {
-        let address: Vec<u8> =
-            info.addr.iter().map(|byte| *byte as u8).take_while(|byte| *byte != 0).collect();
-        matches!(&address[..], b"127.0.0.1" | b"::1")
-    };
     has_any_flag(client, raw::REDISMODULE_CLIENTINFO_FLAG_UNIXSOCKET)
-        || client_info(client).is_some_and(is_loopback)
+        || matches!(host_of(client).as_deref(), Some("127.0.0.1" | "[::1]"))
+}
+
+/// The IP address of a connected client, in brackets if it is IPv6.
+pub fn host_of(client: u64) -> Option<String> {
+    let bytes = client_info(client)?.addr.into_iter().map(|byte| byte as u8).take_while(|byte| *byte != 0);
+    let address: String = bytes.map(char::from).collect();
+    Some(if address.contains(':') { format!("[{address}]") } else { address })
 }
 
 /// The database that a connected client has selected.

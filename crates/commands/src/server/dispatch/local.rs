@@ -2,6 +2,7 @@
 
 use crate::server::commands::Class;
 use crate::server::once;
+use crate::server::registry::Query;
 use crate::server::shared_config::IN_TRANSACTION;
 use crate::server::slots::migrations::is_migration;
 use crate::text::number;
@@ -74,6 +75,7 @@ fn wrapper<'w>(
     let has = |at, wanted| matches(word(at), wanted);
     // Scripts may not call the wrapper. A user without the right gets the server's own error, and an entry in `ACL LOG`.
     let may_wrap = || !is(Fact::RunsScript) && !is(Fact::IsDenied);
+    let is_query = || Query::parse(&(1..).map_while(&word).collect::<Vec<_>>()).is_some();
     match class {
         Class::Local if (has(0, "acl") || has(0, "config")) && is(Fact::IsShared) => {
             match is(Fact::IsQueuing) {
@@ -83,6 +85,9 @@ fn wrapper<'w>(
             }
         }
         Class::Local if (has(0, "info") || has(0, "role")) && is(Fact::ChangesInfo) && may_wrap() => {
+            Some("RAFT.TOPOLOGY")
+        }
+        Class::Local if has(0, "pubsub") && is(Fact::IsPlain) && is_query() && may_wrap() => {
             Some("RAFT.TOPOLOGY")
         }
         Class::Local if has(0, "acl") && (has(1, "load") || has(1, "save")) && !is(Fact::RunsScript) => {
@@ -144,7 +149,7 @@ mod tests {
     #[test]
     fn the_module_answers_for_the_cluster() {
         use Class::{Cluster, Local, ReadonlyMode, Shutdown, Unknown};
-        let rows: [(Class, &str, &[Fact], Option<&str>); 25] = [
+        let rows: [(Class, &str, &[Fact], Option<&str>); 30] = [
             (Local, "ACL deluser bob", &[IsShared], Some("RAFT.ACL")),
             (Local, "config set maxmemory 1", &[IsShared], Some("RAFT.ACL")),
             (Local, "config set maxmemory 1", &[IsShared, IsQueuing, IsDenied], Some(IN_TRANSACTION)),
@@ -160,6 +165,11 @@ mod tests {
             (Local, "info", &[ChangesInfo, RunsScript], None),
             (Local, "info", &[ChangesInfo, IsDenied], None),
             (Local, "info memory", &[], None),
+            (Local, "pubsub numsub c", &[IsPlain], Some("RAFT.TOPOLOGY")),
+            (Local, "pubsub numsub c", &[], None),
+            (Local, "pubsub numsub c", &[IsPlain, RunsScript], None),
+            (Local, "pubsub numsub c", &[IsPlain, IsDenied], None),
+            (Local, "pubsub help", &[IsPlain], None),
             (Shutdown, "shutdown", &[DelaysShutdown], Some("RAFT.SHUTDOWN")),
             (Shutdown, "shutdown now", &[], None),
             (Unknown, "cluster migrateslots", &[IsGroup], Some("RAFT.SLOTS")),

@@ -82,6 +82,8 @@ pub enum Fact {
     IsForwarded,
     /// The client is a node or a gateway that forwards commands.
     IsNode,
+    /// The count of this message must include subscribers at other servers: see [`super::registry`].
+    CountsOthers,
     /// The module refuses the command with these words, whoever sends it.
     IsUnsupported,
     /// The client's user lacks a right to the command.
@@ -231,6 +233,7 @@ fn route(command: &Known, admits: Admits, is: impl Fn(Fact) -> bool) -> Verdict 
         Class::Transaction if command.takes_job && is(Fact::IsWithheld) => WRAPS,
         // Nothing waits for a plain message, so nothing else would slow down a client that fills the stream with them.
         Class::Publish if admits.is_open() && (is(Fact::IsBehind) || is(Fact::IsPaused)) => WRAPS,
+        Class::Publish if admits.is_open() && is(Fact::CountsOthers) => WRAPS,
         // D6. While no majority can write, the wrapper or `EXEC` refuses the message.
         Class::Publish if is(Fact::IsQueuing) => Verdict::Queues(Shows::Anything),
         Class::Publish if is(Fact::IsNode) => match admits {

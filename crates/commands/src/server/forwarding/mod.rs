@@ -45,7 +45,6 @@ pub use local_transactions::LocalTransactions;
 pub use output_copies::OutputCopies;
 pub use sender::replay::SINCE;
 pub use sender::script_cache::{hash_of, Hash, Use};
-pub use sender::subscribers::Patterns;
 pub use sender::{Counts, Sender};
 
 use super::commands::{Class, Known};

@@ -1,9 +1,10 @@
 //! What other threads find out about the node's machine and server. The raft thread makes its [`Outlook`] of that.
 
+use crate::model::status::gateways::Gateways;
 use crate::model::status::outlook::{Certificate, Obstacle, Outlook, Shortages};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// What can go wrong at a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +25,7 @@ pub struct Findings {
     pub hazards: BTreeMap<Hazard, String>,
     pub certificates: Vec<Certificate>,
     pub shortages: Shortages,
+    pub gateways: Arc<Gateways>,
 }
 
 impl Findings {
@@ -95,6 +97,16 @@ impl SharedFindings {
 
     pub fn set_certificates(&self, certificates: &[Certificate]) {
         self.update(|it| std::mem::replace(&mut it.certificates, certificates.to_vec()) != certificates);
+    }
+
+    pub fn set_gateways(&self, gateways: Gateways) {
+        self.update(|it| {
+            let has_changed = *it.gateways != gateways;
+            if has_changed {
+                it.gateways = gateways.into();
+            }
+            has_changed
+        });
     }
 
     pub fn hazard(&self, hazard: Hazard) -> Option<String> {

@@ -1,7 +1,9 @@
 //! What a member tells the others about its condition, so that each node can judge the whole cluster.
 
+use super::gateways::Gateways;
 use super::outlook::Outlook;
 use crate::consensus::NodeId;
+use std::sync::Arc;
 
 /// A node that needs longer to store or to execute an entry is still catching up.
 pub const MAX_LAG_MS: u64 = 2000;
@@ -96,4 +98,6 @@ pub struct Told {
     /// `None` unless they are recent, and of the process that runs now.
     pub health: Option<Health>,
     pub outlook: Outlook,
+    /// Only a leader knows any.
+    pub gateways: Arc<Gateways>,
 }

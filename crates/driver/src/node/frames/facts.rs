@@ -6,9 +6,11 @@ use crate::consensus::Index;
 use crate::model::node_role::NodeRole;
 use crate::model::notifications::Demand;
 use crate::model::status::backups::BackupFacts;
+use crate::model::status::gateways::{is_version, GatewayFacts, Gateways, MAX_LISTED};
 use crate::model::status::outlook::{Certificate, Obstacle, Outlook};
 use crate::model::version::Server;
 use crate::text::truncated;
+use std::sync::Arc;
 
 /// Longest `trouble`, in bytes.
 const MAX_TROUBLE_BYTES: usize = 1024;
@@ -37,6 +39,8 @@ pub struct Facts {
     pub outlook: Outlook,
     /// What the gateways that tap the node want logged. `None` from release 0.4, which logs no notifications.
     pub notifications: Option<Demand>,
+    /// The gateways that report to this node, if it leads.
+    pub gateways: Arc<Gateways>,
 }
 
 impl Facts {
@@ -89,6 +93,13 @@ impl Facts {
             text += &format!("\nbackup_interval={interval_secs}\nbackup_last_time={last_time}");
             text += &format!("\nbackup_failure={failure}\nbackup_busy={busy}");
         }
+        for GatewayFacts { address, module, server, clients } in &self.gateways.listed {
+            let server = server.map_or(String::new(), |server| server.to_string());
+            text += &format!("\ngateway={address} {module} {clients} {server}");
+        }
+        if self.gateways.unlisted != 0 {
+            text += &format!("\nunlisted_gateways={}", self.gateways.unlisted);
+        }
         text
     }
 
@@ -124,6 +135,8 @@ impl Facts {
                 "backup_last_time" => facts.backup.last_time = value.parse().ok()?,
                 "backup_failure" => facts.backup.failure = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "backup_busy" => facts.backup.is_busy = value == "1",
+                "gateway" => add_gateway(&mut Arc::make_mut(&mut facts.gateways).listed, value)?,
+                "unlisted_gateways" => Arc::make_mut(&mut facts.gateways).unlisted = value.parse().ok()?,
                 _ => {}
             }
         }
@@ -141,6 +154,19 @@ fn add_certificate(certificates: &mut Vec<Certificate>, value: &str) -> Option<(
     Some(())
 }
 
+/// Ignores a gateway beyond the bound.
+fn add_gateway(listed: &mut Vec<GatewayFacts>, value: &str) -> Option<()> {
+    let mut words = value.splitn(4, ' ');
+    let gateway = GatewayFacts {
+        address: truncated(words.next()?, MAX_TROUBLE_BYTES).into(),
+        module: words.next().filter(|word| is_version(word))?.into(),
+        clients: words.next()?.parse().ok()?,
+        server: words.next()?.parse().ok(),
+    };
+    listed.extend((listed.len() < MAX_LISTED).then_some(gateway));
+    Some(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,6 +176,8 @@ mod tests {
     fn facts_come_back_as_they_were() {
         let server = Some("valkey 8.1.1".parse().expect("a server"));
         let trouble = "DB index is out of range: set databases 32 – as the others have".to_string();
+        let gateway =
+            |server| GatewayFacts { address: "[::1]:7".into(), module: "0.5.0".into(), server, clients: 9 };
         let facts = Facts {
             server,
             module: "0.1.0".into(),
@@ -168,6 +196,7 @@ mod tests {
                 certificates: Vec::from_iter(Certificate::named("clients_other_authority", 1, 2)),
                 shortages: Shortages { disk: "no disk".into(), memory: "no memory".into() },
             },
+            gateways: Arc::new(Gateways { listed: vec![gateway(server), gateway(None)], unlisted: 3 }),
         };
         assert!(!facts.to_text().contains("\npriority="), "release 0.3 would prefer it");
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));

@@ -13,9 +13,11 @@ use crate::consensus::{Index, NodeId};
 use crate::model::node_role::NodeRole;
 use crate::model::notifications::Demand;
 use crate::model::status::backups::BackupFacts;
+use crate::model::status::gateways::Gateways;
 use crate::model::status::outlook::Outlook;
 use crate::model::version::Server;
 use crate::node::frames::Facts;
+use std::sync::Arc;
 
 /// The shortest and the longest time between two progress reports of a learner.
 const PROGRESS_US: u64 = 50_000;
@@ -32,6 +34,8 @@ pub(super) struct View<'a> {
     pub node_role: NodeRole,
     pub outlook: &'a Outlook,
     pub notifications: Demand,
+    /// An unchanged list is compared by its address.
+    pub gateways: &'a Arc<Gateways>,
 }
 
 impl View<'_> {
@@ -45,6 +49,7 @@ impl View<'_> {
             node_role: facts.node_role,
             outlook: &facts.outlook,
             notifications: facts.notifications.unwrap_or_default(),
+            gateways: &facts.gateways,
         }
     }
 
@@ -63,6 +68,7 @@ impl View<'_> {
             node_role: self.node_role,
             outlook: self.outlook.clone(),
             notifications: Some(self.notifications),
+            gateways: self.gateways.clone(),
         }
     }
 }

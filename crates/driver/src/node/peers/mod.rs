@@ -131,6 +131,7 @@ impl Node {
                 is_earlier_release: false,
                 health: Some(self.own_health(world)),
                 outlook,
+                gateways: self.findings().gateways.clone(),
             };
         }
         let facts = self.peers.facts_of(id);
@@ -141,6 +142,7 @@ impl Node {
             is_earlier_release: world.peer_version(id) < kinds::Presence::Presence.since(),
             health: self.peers.records.health_of(id, world.incarnation_at(id), world.now_us()).cloned(),
             outlook,
+            gateways: facts.map(|facts| facts.gateways.clone()).unwrap_or_default(),
         }
     }
 
@@ -289,6 +291,7 @@ impl Node {
             node_role: self.settings.node_role(),
             outlook: self.peers.outlook.current(),
             notifications: self.taps.demand(world.now_us()),
+            gateways: &self.findings().gateways,
         }
     }
 }

@@ -28,7 +28,9 @@ use crate::halt::AtWork;
 use crate::link::{Event, Links};
 use crate::log::Kind;
 use crate::log::Log;
-use crate::model::bridge::{Answer, Bridge, Replies, ToLinks, ToMain, ToNode, ToRaft, ToRuntime};
+use crate::model::bridge::{
+    Answer, Bridge, Replies, ToLinks, ToMain, ToNode, ToRaft, ToRuntime, REPORT_CONNECTION,
+};
 use crate::model::setup::Setup;
 use crate::model::shared_config::Change;
 use crate::model::status::{LogStatus, State, Status};
@@ -251,7 +253,8 @@ impl Runtime {
 
     fn on_event(&mut self, event: Event) -> Result<(), Fatal> {
         if let Event::Forwarded(forwarded) = event {
-            match &self.gateway {
+            // A leader that takes reports may have no room for the commands of clients.
+            match self.gateway.as_ref().filter(|_| forwarded.client != REPORT_CONNECTION) {
                 Some(gateway) => gateway.on_forwarded(forwarded),
                 None => self.world.bridge.tell_main(ToMain::Forwarded(forwarded)),
             }

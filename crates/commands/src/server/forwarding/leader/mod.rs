@@ -139,6 +139,11 @@ impl Nodes {
         self.connections.borrow().get(&client).map(|connection| connection.nonce.clone())
     }
 
+    /// The origin in the name of the client's last batch.
+    pub fn origin(&self, client: u64) -> Option<u64> {
+        Some(self.connections.borrow().get(&client)?.issuer.as_ref()?.tag.name.origin)
+    }
+
     /// The client has proven for whom it speaks.
     pub fn admit(&self, client: u64, secret: Secret, is_publisher: bool) {
         self.connections.borrow_mut().entry(client).and_modify(|found| {

@@ -41,7 +41,7 @@ mod sending;
 pub(super) mod sentinel_pause;
 mod sharing;
 mod shutdown;
-pub(super) mod subscribers;
+mod subscribers;
 mod suspicion;
 pub(super) mod transaction;
 

@@ -1,0 +1,34 @@
+//! The *registry* is the leader's table of the other servers and their subscriptions. With it a server that poses as a plain
+//! one answers `PUBSUB` and `PUBLISH` for the whole cluster, and `RAFT.STATUS` lists the gateways.
+//!
+//! ```text
+//!   a follower or gateway                                      the leader
+//!    SUBSCRIBE c -> Subscriptions -> Reporter -- REPORT c 1 --> Registry -> the count of PUBLISH, the list of gateways
+//!    the confirmation leaves <--------------------- +OK -------'
+//!    PUBSUB, INFO keyspace --------> Reporter -- the query ---> Registry and the leader's own server
+//! ```
+//!
+//! The registry is not in the log. Each server sends all its subscriptions on a new forwarding connection, and then the
+//! changes. The subscriptions end with that connection.
+//!
+//! | file | job |
+//! |---|---|
+//! | `subscriptions.rs` | what the clients of this server have subscribed to |
+//! | `reporter.rs` | when this server reports, and which clients wait for that |
+//! | `request.rs` | the commands between the two servers |
+//! | `table.rs` | the registry itself |
+//! | `counts.rs` | numbers of subscribers by name |
+
+mod counts;
+mod reporter;
+mod request;
+mod subscriptions;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use counts::{Kind, Subscription};
+pub use reporter::{Effect, Host, Leader, Outcome, Reporter, View};
+pub use request::{Query, Report, Request, Role, Sender, VERB};
+pub use subscriptions::{Change, Subscriptions};
+pub use table::Registry;

@@ -1,0 +1,32 @@
+//! The requests that another server sends to the leader's registry.
+
+use redisraft::resp::{parse_long_reply, Reply};
+use redisraft::server::registry::{Kind, Registry, Request};
+
+/// A request survives its encoding, an answer is one whole reply, and a report leaves nothing behind its connection.
+pub fn check(words: &[&[u8]]) {
+    let Some(request) = Request::parse(words) else { return };
+    let (sent, _) = parse_long_reply(&request.encode()).expect("RESP").expect("a whole command");
+    let sent = sent.into_strings().expect("words");
+    assert_eq!(
+        Request::parse(&sent[2..].iter().map(Vec::as_slice).collect::<Vec<_>>()).as_ref(),
+        Some(&request)
+    );
+    let mut registry = Registry::default();
+    match request {
+        Request::Report(report) => {
+            let origin = report.sender.origin;
+            assert_eq!(registry.report(1, "host", report, 0), Ok(None));
+            assert_eq!(registry.receivers_for(origin, Kind::Channel, b"a"), 0);
+            assert!(registry.forget(1) && !registry.has_subscriptions());
+        }
+        Request::Pubsub(query) => {
+            let answer = registry.answer(&query, &Reply::Nil, std::iter::empty());
+            assert_eq!(
+                parse_long_reply(&answer).expect("RESP").map(|(_, length)| length),
+                Some(answer.len())
+            );
+        }
+        Request::Keyspace => {}
+    }
+}

@@ -1,0 +1,301 @@
+//! Carries out on the real server what `server/registry/` decides.
+
+use crate::link::{Forwarded, DECLINED, ONLY_FOR_NODES};
+use crate::model::clock;
+use crate::model::status::State;
+use crate::model::version::Server;
+use crate::redis::clients::{wait, Serving};
+use crate::redis::config::module_settings;
+use crate::redis::sys::api::blocked::Blocked;
+use crate::redis::sys::api::info::Section;
+use crate::redis::sys::api::{self, timers, users, CallReply, Ctx, Done, How, Str};
+use crate::redis::sys::callbacks::filter::Filtered;
+use crate::redis::sys::internals::{sender, symbols};
+use crate::redis::sys::output::{self, Unread};
+use crate::resp::Part;
+use crate::server::gate::Gate;
+use crate::server::registry::{
+    Change, Effect, Host, Kind, Leader, Outcome, Query, Registry, Reporter, Request, Role, Sender,
+    Subscription, Subscriptions, View,
+};
+use crate::server::routing::leader_elsewhere;
+use std::cell::{Cell, OnceCell, RefCell};
+
+/// How often silent servers are dropped, and the other members get a changed list of gateways.
+const REVIEW_US: u64 = 1_000_000;
+const BUSY: &str =
+    "BUSY the leader is busy running a script. You can only call SCRIPT KILL or FUNCTION KILL.";
+
+/// Answers a blocked client. It gets the words of the command.
+type Then = Box<dyn FnOnce(&Ctx, &[&Str], Outcome) -> Done>;
+
+/// The client is not read meanwhile. The server would drop one that closes its sending side, as `nc` does.
+struct Waiter(Blocked, Unread, Then);
+
+impl Waiter {
+    fn answer(self, outcome: Outcome) {
+        let Waiter(blocked, unread, then) = self;
+        blocked.wake(move |ctx, words| {
+            unread.release();
+            then(ctx, words, outcome)
+        });
+    }
+}
+
+/// Both sides, as any member may come to lead.
+#[derive(Default)]
+pub struct Reports {
+    server: Option<Server>,
+    port: OnceCell<u16>,
+    subscriptions: RefCell<Subscriptions>,
+    reporter: RefCell<Reporter<Waiter>>,
+    /// The reporter is advanced at the end of this turn.
+    is_due: Cell<bool>,
+    registry: RefCell<Registry>,
+    reviewed_us: Cell<u64>,
+}
+
+impl Reports {
+    pub fn new(server: Option<Server>) -> Reports {
+        Reports { server, is_due: Cell::new(true), ..Reports::default() }
+    }
+
+    pub fn leader_changed(&self) {
+        self.is_due.set(true);
+    }
+
+    pub fn on_forwarded(&self, report: Forwarded) {
+        self.reporter.borrow_mut().on_forwarded(report, clock::now_us());
+        self.is_due.set(true);
+    }
+
+    /// Leaves no client blocked.
+    pub fn end_waits(&self) {
+        let waiters = self.reporter.borrow_mut().take_waiters();
+        waiters.into_iter().for_each(|waiter| waiter.answer(Outcome::Local));
+    }
+
+    /// The client has disconnected.
+    pub fn forget(&self, client: u64) {
+        if self.subscriptions.borrow_mut().end_all(client) {
+            timers::turn_again(); // the server frees some clients after the end of the turn
+        }
+        self.registry.borrow_mut().forget(client);
+    }
+}
+
+fn role(state: &Serving) -> Role {
+    match module_settings::current() {
+        settings if settings.gateway => Role::Gateway,
+        settings if settings.plain_server && !state.slots.is_group() => Role::PlainMember,
+        _ => Role::Member,
+    }
+}
+
+fn leader(state: &Serving) -> Leader {
+    let status = state.bridge.status();
+    let forwards =
+        module_settings::current().forwards() && matches!(status.state, State::Loading | State::Up);
+    match status.leader_id.zip(leader_elsewhere(&status)) {
+        _ if !forwards || status.leader_id == Some(status.node_id) => Leader::NotNeeded,
+        Some((node, address)) => Leader::At { node, address: address.into(), term: status.term },
+        None => Leader::Unknown,
+    }
+}
+
+impl Host for Serving {
+    fn sender(&self) -> Sender {
+        let port = || Section::of(self.context, c"server").field(c"tcp_port").unwrap_or(0);
+        Sender {
+            origin: self.bridge.receipts.origin(),
+            role: role(self),
+            port: *self.reports.port.get_or_init(port),
+            module: env!("CARGO_PKG_VERSION").into(),
+            server: self.reports.server,
+            clients: Section::of(self.context, c"clients").field(c"connected_clients").unwrap_or(0),
+        }
+    }
+
+    fn subscriptions(&self) -> Vec<Subscription> {
+        self.reports.subscriptions.borrow().all()
+    }
+
+    fn subscribers(&self, Subscription { kind, name }: &Subscription) -> u64 {
+        match kind {
+            Kind::Pattern => self.reports.subscriptions.borrow().subscribers_of_pattern(name),
+            _ => subscribers_of_channel(self.context, *kind, name),
+        }
+    }
+}
+
+fn subscribers_of_channel(ctx: &Ctx, kind: Kind, channel: &[u8]) -> u64 {
+    let pair = ctx.call_words(How::PLAIN, &Query::Subscribers(kind, vec![channel.into()]).words());
+    pair.and_then(|pair| pair.to_reply().elements().get(1)?.number()).unwrap_or(0)
+}
+
+/// How many subscriptions on this server get a message on this channel.
+pub fn receivers_here(ctx: &Ctx, state: &Serving, channel: &[u8], is_sharded: bool) -> u64 {
+    if is_sharded {
+        return subscribers_of_channel(ctx, Kind::ShardChannel, channel);
+    }
+    let by_pattern = state.reports.subscriptions.borrow().receivers_by_pattern(channel);
+    subscribers_of_channel(ctx, Kind::Channel, channel) + by_pattern
+}
+
+/// Notes a command that changes subscriptions, before the server runs it.
+pub fn note_change(state: &Serving, command: &Filtered, change: Change) {
+    if state.is_in_command() {
+        return; // the server refuses it
+    }
+    if !sender::is_known() {
+        state.logins.borrow().clients().for_each(sender::learn);
+    }
+    let may_run = |id: &u64| symbols::is_logged_in(*id) && !users::is_denied_to(*id, None, &command.words());
+    let Some(client) = command.sender().map(output::Client::id).filter(may_run) else { return };
+    let names: Vec<&[u8]> = (1..).map_while(|at| command.word(at)).collect();
+    if state.reports.subscriptions.borrow_mut().note(client, change, &names, api::is_in_transaction(client)) {
+        hold(state, client);
+    }
+}
+
+/// Notes a `RESET`, before the server runs it.
+pub fn note_reset(state: &Serving, client: u64) {
+    if state.reports.subscriptions.borrow_mut().end_all(client) {
+        hold(state, client);
+    }
+}
+
+/// Keeps the client's replies back until the leader has the new counts.
+fn hold(state: &Serving, client: u64) {
+    // A server that is busy or loading ends no turn.
+    let can_wait = !state.is_in_command() && !wait::is_loading(state.context, &state.roles);
+    if can_wait && state.reports.reporter.borrow_mut().hold(client, clock::now_us()) {
+        output::with_client(client, Gate::pin);
+    }
+    advance_soon(state);
+}
+
+fn advance_soon(state: &Serving) {
+    state.reports.is_due.set(true);
+    if state.gate.has_slept() {
+        timers::turn_again();
+    }
+}
+
+/// Sends a request to the leader, and lets `then` answer the calling client. It does so at once if there is no registry, or
+/// if the client cannot wait.
+pub fn ask(
+    ctx: &Ctx,
+    state: &Serving,
+    words: &[&Str],
+    request: Request,
+    then: impl FnOnce(&Ctx, &[&Str], Outcome) -> Done + 'static,
+) -> Done {
+    let asks = state.reports.reporter.borrow().has_registry() && !wait::is_loading(ctx, &state.roles);
+    let Some(blocked) = asks.then(|| Blocked::new(ctx)).flatten() else {
+        return then(ctx, words, Outcome::Local);
+    };
+    let waiter = Waiter(blocked, Unread::new(ctx.client_id()), Box::new(then));
+    let wait_us = module_settings::current().leader_wait_ms * 1000;
+    state.reports.reporter.borrow_mut().ask(request, waiter, clock::now_us(), wait_us);
+    advance_soon(state);
+    Done
+}
+
+pub fn end_turn(state: &Serving) {
+    let reports = &state.reports;
+    if !reports.is_due.take() && reports.subscriptions.borrow().is_settled() {
+        return;
+    }
+    let is_subscribed = |client| api::has_run_all(client).then(|| api::is_subscribed(client));
+    let changed = reports.subscriptions.borrow_mut().settle(is_subscribed);
+    let has_subscribers = !reports.subscriptions.borrow().is_empty();
+    let view = View { now_us: clock::now_us(), leader: leader(state), role: role(state), has_subscribers };
+    reports.reporter.borrow_mut().note_changes(changed);
+    let effects = reports.reporter.borrow_mut().advance(&view, state);
+    for effect in effects {
+        match effect {
+            Effect::TellLinks(request) => state.bridge.tell_raft(request),
+            Effect::Release(client) => drop(output::with_client(client, Gate::unpin)),
+            Effect::Answer(waiter, outcome) => waiter.answer(outcome),
+        }
+    }
+}
+
+/// Called from the server's cron.
+pub fn look(state: &Serving) {
+    let (reports, now_us) = (&state.reports, clock::now_us());
+    reports.is_due.set(true);
+    if now_us < reports.reviewed_us.get() + REVIEW_US {
+        return;
+    }
+    reports.reviewed_us.set(now_us);
+    let silent = reports.registry.borrow_mut().expire(now_us);
+    silent.into_iter().for_each(output::cut_off);
+    let gateways = state.gate.leads().then(|| reports.registry.borrow().gateways());
+    state.bridge.findings.set_gateways(gateways.unwrap_or_default());
+}
+
+/// `RAFT.FORWARD <VERB> ..` of another server. With `raft.follower-proxy yes` its proof lets it act as any user, so these
+/// requests give it no further right.
+pub fn serve(ctx: &Ctx, state: &Serving, words: &[&Str]) -> Done {
+    let client = ctx.client_id();
+    if !state.forwarding.nodes.is_proven(client) {
+        return ctx.reply_error(ONLY_FOR_NODES);
+    }
+    if !module_settings::current().follower_proxy {
+        return ctx.reply_error(DECLINED);
+    }
+    match Request::parse(&words.iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
+        None => ctx.reply_error("ERR this node does not know that request to its registry"),
+        Some(Request::Report(report)) => {
+            let host = api::host_of(client).unwrap_or_default();
+            let result = state.reports.registry.borrow_mut().report(client, &host, report, clock::now_us());
+            result.iter().flatten().for_each(|earlier| output::cut_off(*earlier));
+            result.map_or_else(|error| ctx.reply_error(error), |_| ctx.reply_status("OK"))
+        }
+        Some(_) if state.is_in_command() => ctx.reply_error(BUSY),
+        Some(Request::Pubsub(query)) => answer_here(ctx, state, &query),
+        Some(Request::Keyspace) => {
+            ctx.reply_result(ctx.call(&["INFO", "keyspace"]).map_err(|it| format!("ERR {it}")))
+        }
+    }
+}
+
+/// Answers `PUBSUB` from this server and its own registry.
+pub fn answer_here(ctx: &Ctx, state: &Serving, query: &Query) -> Done {
+    let own = match ctx.call(&query.words()) {
+        Ok(own) => own.to_reply(),
+        Err(error) => return ctx.reply_error(&format!("ERR {error}")),
+    };
+    let Reports { registry, subscriptions, .. } = &state.reports;
+    let reply = registry.borrow().answer(query, &own, subscriptions.borrow().patterns());
+    ctx.reply_encoded(&reply)
+}
+
+/// What the leader adds to the count of this client's `PUBLISH` or `SPUBLISH`.
+#[inline]
+pub fn receivers_elsewhere(state: &Serving, client: u64, name: &[u8], channel: &[u8]) -> u64 {
+    let registry = state.reports.registry.borrow();
+    if !registry.has_subscriptions() {
+        return 0;
+    }
+    let kind = if name.eq_ignore_ascii_case(b"spublish") { Kind::ShardChannel } else { Kind::Channel };
+    let nodes = &state.forwarding.nodes;
+    // A new leader forwards the waiting commands of its clients to its own server.
+    let is_own = !nodes.has(client) || nodes.origin(client) == Some(state.bridge.receipts.origin());
+    match is_own {
+        true if role(state).counts_all() => registry.receivers(kind, channel),
+        true => 0,
+        false => nodes.origin(client).map_or(0, |origin| registry.receivers_for(origin, kind, channel)),
+    }
+}
+
+/// Sends the server's reply to a wrapped message, with the subscribers at other servers.
+pub fn reply_to_message(ctx: &Ctx, state: &Serving, command: &[&Str], reply: &CallReply) -> Done {
+    let elsewhere = receivers_elsewhere(state, ctx.client_id(), command[0].bytes(), command[1].bytes());
+    match reply.to_reply().number::<i64>() {
+        Some(here) => ctx.reply_part(Part::Integer(here + elsewhere as i64)),
+        None => reply.forward(ctx),
+    }
+}

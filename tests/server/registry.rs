@@ -1,0 +1,247 @@
+//! What gateways and plain servers learn from the leader's registry: `PUBSUB`, the count of `PUBLISH`, `INFO keyspace`, and
+//! the gateways in `RAFT.STATUS`.
+
+use crate::gateway::{forwarding, ready, setup};
+use crate::upgrade::released_module;
+use cluster::{
+    holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
+    PATIENCE,
+};
+use std::time::Instant;
+
+fn calm(options: Options) -> Cluster {
+    let mut cluster = forwarding(options);
+    cluster.calm();
+    cluster
+}
+
+/// Sends each of the lines, and reads one reply to it.
+fn after(mut connection: Connection, lines: &str) -> Connection {
+    for line in lines.split(';') {
+        assert!(!connection.run(line).is_error(""), "{line}");
+    }
+    connection
+}
+
+/// Waits, because a busy machine may outlast the second for which a confirmation is held.
+fn expect(connection: &mut Connection, line: &str, expected: &str) {
+    let mut reply = || words(&connection.run(line)).join(" ");
+    assert!(holds_within(PATIENCE, || reply() == expected), "{line}: {} instead of {expected}", reply());
+}
+
+fn words(value: &Value) -> Vec<String> {
+    match value {
+        Value::Array(items) => items.iter().flat_map(words).collect(),
+        other => vec![other.text()],
+    }
+}
+
+fn reports_at(admin: &mut Connection) -> usize {
+    admin.run("CLIENT LIST").text().to_lowercase().matches("cmd=raft.forward").count()
+}
+
+/// The replies of one client to all queries and to messages.
+fn answers(connection: &mut Connection) -> Vec<Vec<String>> {
+    let lines = "PUBSUB CHANNELS;PUBSUB CHANNELS a*;PUBSUB NUMSUB a ab none;PUBSUB NUMSUB;PUBSUB NUMPAT;\
+        PUBSUB SHARDCHANNELS;PUBSUB SHARDNUMSUB a s;PUBSUB NUMPAT x;PUBLISH a m;PUBLISH ab m;PUBLISH none m;SPUBLISH a m;\
+        MULTI;PUBLISH a m;SPUBLISH s m;EXEC";
+    let answer = |line: &str| {
+        let mut words = words(&connection.run(line));
+        if line.contains("CHANNELS") {
+            words.sort();
+        }
+        words
+    };
+    lines.split(';').map(answer).collect()
+}
+
+#[test]
+fn counts_at_gateways_and_plain_servers_are_those_of_one_redis() {
+    let _serial = serial(seconds(240));
+    let mut cluster = calm(Options { size: 2, ..Options::default() });
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    assert!(cluster.connect(leader).run("ACL SETUSER gateway on >secret -@all +raft.tap").is_ok());
+    let as_documented = setup(&cluster.ports())
+        .module_argument("cluster-user=gateway")
+        .module_argument("cluster-password=secret");
+    let gateways = [ready(as_documented), ready(Setup { io_threads: Some(2), ..setup(&cluster.ports()) })];
+    let plain = Server::start(Setup::plain());
+    let ports = [gateways[0].port(), gateways[1].port(), cluster.port(follower), cluster.port(leader)];
+    let connect = |port| Connection::open(port).unwrap();
+    let compare = |ports: &[u16]| {
+        let expected = answers(&mut plain.connect());
+        for port in ports {
+            let answers = || answers(&mut connect(*port));
+            assert!(
+                holds_within(PATIENCE, || answers() == expected),
+                "{:?} instead of {expected:?}",
+                answers()
+            );
+        }
+    };
+    let subscriptions = [
+        (0, "SUBSCRIBE a;SUBSCRIBE a;PSUBSCRIBE a*;SSUBSCRIBE a"),
+        (0, "SUBSCRIBE gone;SUBSCRIBE a;UNSUBSCRIBE gone"),
+        (1, "HELLO 3;SUBSCRIBE ab;PSUBSCRIBE a*;PSUBSCRIBE ?;SSUBSCRIBE s"),
+        (1, "PSUBSCRIBE *;SUBSCRIBE b;PUNSUBSCRIBE"),
+        (2, "SUBSCRIBE a;PSUBSCRIBE ?b;SSUBSCRIBE s"),
+        (2, "SUBSCRIBE reset;PSUBSCRIBE reset*;RESET"),
+        (3, "SUBSCRIBE a;PSUBSCRIBE a*;SUBSCRIBE c"),
+    ];
+    let pair = |(at, lines): (usize, &str)| [after(connect(ports[at]), lines), after(plain.connect(), lines)];
+    let mut subscribers = Vec::from(subscriptions.map(pair));
+    compare(&ports[..2]);
+
+    // Cluster clients add up the answers of the members.
+    for (node, receivers) in [(follower, "3"), (leader, "2")] {
+        expect(&mut cluster.connect(node), "PUBSUB NUMSUB a", "a 1");
+        expect(&mut cluster.connect(node), "PUBLISH a m", receivers);
+    }
+    for node in [leader, follower] {
+        assert!(cluster.connect(node).run("CONFIG SET raft.plain-server yes").is_ok());
+    }
+    compare(&ports);
+    subscribers.drain(..3);
+    compare(&ports);
+    cluster.transfer(follower);
+    compare(&ports);
+
+    drop(subscribers);
+    compare(&ports);
+    let mut admin = cluster.connect(follower);
+    wait_for("the connections of idle servers to close", PATIENCE, || reports_at(&mut admin) == 0);
+}
+
+#[test]
+fn counts_return_after_a_failover_and_end_with_their_server() {
+    let _serial = serial(seconds(240));
+    let mut cluster = forwarding(Options::default());
+    let [asked, mut other] = [(); 2].map(|()| ready(setup(&cluster.ports())));
+    // More channels than one report takes, and a longer list than the links read at once.
+    let channels: Vec<String> = (0..1500).map(|number| format!("{number:0200}")).collect();
+    let _many = after(other.connect(), &format!("SUBSCRIBE c {}", channels.join(" ")));
+    let (_one, mut client) = (after(asked.connect(), "SUBSCRIBE c"), asked.connect());
+    expect(&mut client, "PUBLISH c m", "2");
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    expect(&mut client, "PUBLISH c m", "2");
+    wait_for("all channels", PATIENCE, || client.run("PUBSUB CHANNELS").array().len() == 1501);
+
+    other.pause();
+    expect(&mut client, "PUBSUB NUMSUB c", "c 1");
+    other.resume();
+    expect(&mut client, "PUBSUB NUMSUB c", "c 2");
+    other.kill();
+    expect(&mut client, "PUBSUB CHANNELS", "c");
+}
+
+#[test]
+fn confirmation_and_info_wait_a_second_for_the_leader() {
+    let _serial = serial(seconds(180));
+    let mut cluster = calm(Options { size: 1, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()).module_argument("election-timeout=10000"));
+    let mut client = after(gateway.connect(), "MSET a 1 b 2;SELECT 3;SET c 3 EX 1000");
+    let shows_keys =
+        |text: &str| text.contains("db0:keys=2,expires=0") && text.contains("db3:keys=1,expires=1");
+    for line in ["INFO keyspace", "INFO", "INFO everything"] {
+        wait_for(line, PATIENCE, || shows_keys(&client.run(line).text()));
+    }
+    assert!(!client.run("INFO memory").text().contains("db0"));
+
+    // `nc` closes its sending side.
+    let mut socket = std::net::TcpStream::connect(gateway.address()).unwrap();
+    std::io::Write::write_all(&mut socket, b"INFO keyspace\r\n").unwrap();
+    socket.shutdown(std::net::Shutdown::Write).unwrap();
+    assert!(shows_keys(&std::io::read_to_string(socket).unwrap()));
+
+    let mut subscriber = gateway.connect();
+    let since = Instant::now();
+    cluster.server(0).pause();
+    assert_eq!(words(&subscriber.run("SUBSCRIBE c")), ["subscribe", "c", "1"]);
+    assert!(since.elapsed() > millis(500), "the subscription was confirmed without the leader");
+    assert!(shows_keys(&client.run("INFO keyspace").text()));
+    client.send(&["PUBSUB", "NUMSUB", "c"]).unwrap();
+    cluster.server(0).resume();
+    assert_eq!(words(&client.receive().unwrap()), ["c", "1"]);
+}
+
+#[test]
+fn registry_gives_no_user_a_further_right() {
+    let _serial = serial(seconds(180));
+    let cluster = calm(Options { size: 1, ..Options::default() });
+    let mut admin = after(cluster.connect(0), "ACL SETUSER ann on >a &open +subscribe +psubscribe;SET k v");
+    let gateway = ready(setup(&cluster.ports()));
+    let mut ann = after(gateway.connect(), "AUTH ann a");
+    for line in [
+        "PUBSUB CHANNELS",
+        "RAFT.TOPOLOGY PUBSUB CHANNELS",
+        "INFO keyspace",
+        "SUBSCRIBE closed",
+        "PSUBSCRIBE *",
+    ] {
+        assert!(ann.run(line).is_error("NOPERM"), "{line}");
+    }
+    assert!(ann.run("RAFT.TOPOLOGY INFO keyspace").is_error(""));
+    ann.run("SUBSCRIBE open");
+    expect(&mut gateway.connect(), "PUBSUB CHANNELS", "open");
+    expect(&mut gateway.connect(), "PUBSUB NUMPAT", "0");
+    // Without the proof of the cluster's secret.
+    let reply = admin.call(&["RAFT.FORWARD", "raft registry", "PUBSUB", "CHANNELS"]).unwrap();
+    assert!(reply.is_error("ERR RAFT.FORWARD is for the nodes"), "{reply}");
+}
+
+#[test]
+fn every_member_lists_the_gateways() {
+    let _serial = serial(seconds(180));
+    let cluster = calm(Options { size: 2, ..Options::default() });
+    let status = |node, line| words(&cluster.connect(node).run(line)).join("\n");
+    assert!(!status(0, "RAFT.STATUS").contains("GATEWAY"));
+    let gateway = ready(setup(&cluster.ports()));
+    let _clients = [(); 3].map(|()| after(gateway.connect(), "SUBSCRIBE c"));
+    let (address, module) = (gateway.address().to_string(), env!("CARGO_PKG_VERSION"));
+    for node in 0..2 {
+        let is_row =
+            |line: &str| line.starts_with(&address) && line.contains(module) && line.ends_with("  3");
+        wait_for("the gateway's row", PATIENCE, || status(node, "RAFT.STATUS").lines().any(is_row));
+        let map = status(node, "RAFT.STATUS MAP");
+        let server = map.lines().skip_while(|line| *line != "server").nth(1).unwrap();
+        assert!(
+            map.contains(&format!(
+                "gateways\naddr\n{address}\nmodule\n{module}\nserver\n{server}\nclients\n"
+            )),
+            "{map}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "scripts/upgrade.sh a465030b runs it"]
+fn counts_stay_as_they_were_beside_release_0_4() {
+    let _serial = serial(seconds(240));
+    let library = Some(released_module("a465030b"));
+    let mut cluster = calm(Options { size: 2, library: library.clone(), ..Options::default() });
+    let gateways = [ready(setup(&cluster.ports())), ready(Setup { library, ..setup(&cluster.ports()) })];
+    let _subscribers = gateways.each_ref().map(|gateway| after(gateway.connect(), "SUBSCRIBE c"));
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let [mut new, mut old] = gateways.each_ref().map(|gateway| after(gateway.connect(), "SET k v"));
+    expect(&mut new, "PUBSUB NUMSUB c", "c 1");
+    expect(&mut new, "PUBLISH c m", "1");
+    assert!(!new.run("INFO keyspace").text().contains("db0"));
+    let mut admin = cluster.connect(leader);
+    wait_for("the connection of the reports to close", PATIENCE, || reports_at(&mut admin) == 0);
+
+    cluster.server(follower).terminate();
+    cluster.server(follower).upgrade(None, None);
+    cluster.restart(follower);
+    cluster.wait_converged();
+    cluster.transfer(follower);
+    let _at_leader = after(cluster.connect(follower), "SUBSCRIBE c");
+    expect(&mut new, "PUBSUB NUMSUB c", "c 2");
+    expect(&mut old, "PUBSUB NUMSUB c", "c 1");
+    expect(&mut old, "PUBLISH c m", "2");
+    // The former release ignores the gateways among the leader's facts.
+    wait_for("the list", PATIENCE, || {
+        cluster.connect(follower).run("RAFT.STATUS").to_string().contains("GATEWAY")
+    });
+    expect(&mut cluster.connect(leader), "RAFT.HEALTH CLUSTER", "healthy");
+}
