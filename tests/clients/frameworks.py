@@ -26,7 +26,7 @@ PROGRAMS = [
     Program(
         "haproxy",
         [*HAPROXY, "python3", "redis_py.py", "redis"],
-        {"proxy": ["plain", "plain-multi"]},
+        {"proxy": ["plain", "plain-multi"], "gateway": []},
         pip=["redis==5.3.1"],
         apt=["haproxy"],
     ),

@@ -57,9 +57,18 @@ def line_of(table, row):
 
 def control_of(setup, scenario):
     """The scenario of the control in which a stock server does to a client what this scenario does."""
+    if setup == "gateway":
+        return None
     if scenario in ("transfers", "restart"):
         return "failover" if setup == "proxy" else None
     return "closed" if scenario in ("kill", "cable") else None
+
+
+def column_of(setup, scenario):
+    """The column of the table of errors, or None if the scenario has no fault."""
+    if setup == "gateway":
+        return "gateway" if scenario == "transfers" or scenario in COLUMNS else None
+    return HAND_OVERS[setup] if scenario == "transfers" else COLUMNS.get(scenario)
 
 
 class Judge:
@@ -71,7 +80,7 @@ class Judge:
         self.shown = set()
 
     def stated_errors(self, row, setup, scenario):
-        column = HAND_OVERS[setup] if scenario == "transfers" else COLUMNS.get(scenario)
+        column = column_of(setup, scenario)
         line = line_of(self.error_table, row)
         if not line or column and not line.cells[column]:
             raise LookupError(f"{MANUAL} states no bound for the errors of {row} at {setup}/{scenario}: add it under Bounds")

@@ -207,6 +207,33 @@ class Cluster:
             node.kill()
 
 
+class BehindGateways(Cluster):
+    """Clients are given only the gateways, which no fault meets."""
+
+    def __init__(self, directory, settings, count=1):
+        super().__init__(directory, settings)
+        port = free_ports(count)
+        self.gateways = [Node(4 + at, port + at, directory / f"gateway{1 + at}", []) for at in range(count)]
+        seeds = ",".join(f"{node.host}:{node.port}" for node in self.nodes)
+        for gateway in self.gateways:
+            gateway.command[gateway.command.index("--loadmodule") + 2 :] = ["gateway=yes", f"seeds={seeds}"]
+
+    def form(self):
+        super().form()
+        for gateway in self.gateways:
+            gateway.start()
+        wait_for("the gateways", lambda: all(gateway.info().get("raft_ready") == "yes" for gateway in self.gateways))
+
+    def addresses(self, _mode):
+        """It has no Sentinel clients."""
+        return (",".join(f"{gateway.host}:{gateway.port}" for gateway in self.gateways),) * 2
+
+    def stop(self):
+        super().stop()
+        for gateway in self.gateways:
+            gateway.kill()
+
+
 class Groups(Cluster):
     """The cluster that clients are given, which becomes group `a`, and a second one for group `b`."""
 

@@ -35,7 +35,7 @@ DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><versi
 class Program:
     name: str
     command: list
-    # The modes that run in each setup.
+    # The modes that run in each setup. Those of `gateway` are by default the plain ones of `proxy`.
     modes: dict
     pip: list = field(default_factory=list)
     npm: list = field(default_factory=list)
@@ -63,6 +63,8 @@ class Program:
         return self.target / self.name
 
     def modes_in(self, setup):
+        if setup == "gateway":
+            return self.modes.get(setup, [mode for mode in self.modes.get("proxy", []) if mode.startswith("plain")])
         return self.modes.get("default" if setup in ("groups", "stock") else setup)
 
     def requests(self, mode, key_pattern):

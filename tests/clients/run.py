@@ -20,7 +20,7 @@ import libraries
 from control import Control, Crash
 from judge import CONTROLS, MANUAL, Judge, control_of
 from load import Load
-from nodes import INSIDE, PATIENCE_S, SENTINEL_PORT, UNHURRIED, Cluster, Groups, Refused, enter_private_network
+from nodes import INSIDE, PATIENCE_S, SENTINEL_PORT, UNHURRIED, BehindGateways, Cluster, Groups, Refused, enter_private_network
 from program import TARGET
 from scenarios import ALL, HANGS, RESIZES, SCENARIOS, transfers
 from stock import Stock
@@ -29,6 +29,7 @@ PROGRAMS = libraries.PROGRAMS + frameworks.PROGRAMS
 JUDGE = Judge(MANUAL.read_text())
 # The module's settings. `default` has no Sentinel clients, and in `data-port` they ask the data ports.
 SETUPS = {"default": [], "data-port": [], "sentinel": [SENTINEL_PORT], "proxy": [SENTINEL_PORT, "follower-proxy=yes"]}
+SETUPS["gateway"] = ["follower-proxy=yes"]
 # The cluster clients of `default`, with scenarios of their own. `stock` is for comparison: it runs only if it is named.
 SHARDED = {"groups": Groups, "stock": Stock}
 SERVERS = SHARDED | {"control": Control}
@@ -80,7 +81,7 @@ def run(name, setup, programs, scenarios, options):
     settings = SETUPS[setup] + ([] if needs_timeouts else UNHURRIED)
     if options.short and setup == "groups":
         settings.append("move-pause=60000")  # In CI a machine that stands still must not fail a move.
-    servers = Crash if scenarios[0] in HANGS else SERVERS.get(setup, Cluster)
+    servers = Crash if scenarios[0] in HANGS else (SERVERS | {"gateway": BehindGateways}).get(setup, Cluster)
     cluster = servers(directory, settings + options.set)
     load = Load(cluster, directory)
     environment = {"PERIOD_MS": str(options.period_ms), "TIMEOUT_MS": "2000" if needs_timeouts else "600000"}
@@ -143,7 +144,7 @@ def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/clients.sh", description=__doc__)
     names = [program.name for program in PROGRAMS]
     parser.add_argument("programs", nargs="*", help=f"some of {', '.join(names)}; by default all")
-    parser.add_argument("--short", action="store_true", help="three libraries; hand-overs, kill -9 and moves only")
+    parser.add_argument("--short", action="store_true", help="three libraries; hand-overs, kill -9 and moves only; no gateway")
     parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated; by default all but stock")
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="may be repeated; by default all")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the module")
@@ -162,7 +163,8 @@ def parse_options():
         parser.error(f"the setups groups and stock take no --scenario: they run {', '.join(RESIZES)}")
     if "stock" in (options.setup or []) and not Stock.is_available():
         parser.error("the setup stock needs Valkey 9 or later as REDIS_SERVER")
-    options.setup = options.setup or [name for name in SETUPS if name not in (SERVERS if options.scenario else ["stock"])]
+    only_if_named = [*(SERVERS if options.scenario else ["stock"]), *(["gateway"] if options.short else [])]
+    options.setup = options.setup or [name for name in SETUPS if name not in only_if_named]
     options.scenario = options.scenario or (["transfers", "kill"] if options.short else list(SCENARIOS))
     if set(options.setup) <= SHARDED.keys():
         options.scenario = []

@@ -16,11 +16,12 @@ BOUNDS = """
 |---|---|
 | kill | a table that explains |
 
-| programs | modes | forwarding | defaults | Sentinel | restart | kill | cable | move |
-|---|---|---|---|---|---|---|---|---|
-| resends, reports | cluster, sentinel | 0 | 1 | 2 | 3 | 4 | 5 | 6 |
-| reports | cluster-multi | | 0 | | 0 | 0 | 0 | 0 |
-| queue | plain, cluster | 0 | | | 0 | 0 | 0 | |
+| programs | modes | forwarding | defaults | Sentinel | restart | kill | cable | move | gateway |
+|---|---|---|---|---|---|---|---|---|---|
+| resends, reports | cluster, sentinel | 0 | 1 | 2 | 3 | 4 | 5 | 6 | |
+| reports | cluster-multi | | 0 | | 0 | 0 | 0 | 0 | |
+| reports | plain | 1 | | | 1 | 1 | 1 | | 0 |
+| queue | plain, cluster | 0 | | | 0 | 0 | 0 | | |
 
 | programs | modes | closed | failover |
 |---|---|---|---|
@@ -48,6 +49,11 @@ class Verdicts(unittest.TestCase):
                 failure = f"has {bound + 1} errors, and the bound is {bound}"
                 self.assertEqual(self.verdict("reports/cluster", place, errors=bound + 1), [failure])
 
+    def test_every_fault_behind_a_gateway_has_the_bound_of_that_column(self):
+        for scenario in SCENARIOS:
+            self.assertEqual(self.verdict("reports/plain", f"gateway/{scenario}"), [])
+            self.assertEqual(self.verdict("reports/plain", f"gateway/{scenario}", errors=1), ["has 1 errors, and the bound is 0"])
+
     def test_the_bound_grows_with_the_number_of_faults(self):
         self.assertEqual(self.verdict("reports/cluster", "default/transfers", faults=3, errors=3), [])
         self.assertEqual(self.verdict("reports/cluster", "default/transfers", faults=3, errors=4), ["has 4 errors, and the bound is 3"])
@@ -57,7 +63,7 @@ class Verdicts(unittest.TestCase):
         self.assertEqual(self.verdict("reports/cluster-multi", "default/kill", errors=1), ["has 1 errors, and the bound is 0"])
 
     def test_a_row_without_a_bound_is_refused(self):
-        for row, place in [("unknown/cluster", "default/kill"), ("queue/plain", "default/transfers")]:
+        for row, place in [("unknown/cluster", "default/kill"), ("queue/plain", "default/transfers"), ("queue/plain", "gateway/kill")]:
             with self.assertRaisesRegex(LookupError, f"no bound for the errors of {row} at {place}"):
                 self.verdict(row, place)
 
@@ -161,6 +167,9 @@ class Manual(unittest.TestCase):
             for control in CONTROLS:
                 self.assertRegex(line.cells[control], r"^(none|\d+ (doubled|lost)(, \d+ lost)?)$")
 
+    def test_every_program_but_haproxy_runs_through_a_gateway(self):
+        self.assertEqual([program.name for program in PROGRAMS if not program.modes_in("gateway")], ["haproxy"])
+
     def test_a_setup_that_is_run_alone_begins_with_its_controls(self):
         def names(setup, scenario):
             return [name for _, name, _, scenarios in runs([setup], PROGRAMS, [scenario]) if scenarios]
@@ -169,3 +178,4 @@ class Manual(unittest.TestCase):
         self.assertEqual(names("proxy", "kill"), ["control-closed", "control-failover", *hangs, "proxy"])
         self.assertEqual(names("default", "cable"), ["control-closed", *hangs, "default-cable"])
         self.assertEqual(names("default", "transfers"), ["default"])
+        self.assertEqual(names("gateway", "kill"), ["gateway"])
