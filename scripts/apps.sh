@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs job queues, JuiceFS and Spring through hand-overs and crashes, and prints what became of their jobs.
+# Runs job queues, caches and other programs through hand-overs and crashes, and prints what became of their jobs.
 #   scripts/apps.sh                    everything; packages are installed into target/apps/
 #   scripts/apps.sh --short            one queue and a few events, as in CI
 #   scripts/apps.sh --help             how to choose applications, columns and the number of events
@@ -15,6 +15,7 @@ need ip:iproute2
 missing="$(python3 tests/apps/run.py --missing-packages "$@")"
 # shellcheck disable=SC2086 # a list of words
 install_packages $missing
+if ! command -v go >/dev/null && python3 tests/apps/run.py --needs-go "$@"; then find_go; fi
 
 export_module
 exec python3 tests/apps/run.py "$@"

@@ -20,15 +20,12 @@ phpcs -q --standard=PSR12 --exclude=PSR1.Files.SideEffects --extensions=php test
 
 # javac runs with all its lints, as errors.
 REDISRAFT_SO=/dev/null scripts/clients.sh --install jedis lettuce-7 redisson
-REDISRAFT_SO=/dev/null scripts/apps.sh --install spring
+REDISRAFT_SO=/dev/null scripts/apps.sh --install spring redisson
 
-# Debian 12 has Go 1.19, which the libraries refuse.
-if ! command -v go >/dev/null; then
-    [ -d "$tools/go" ] || scripts/from-conda.sh "$tools/go" 'go-nocgo>=1.26'
-    PATH="$tools/go/bin:$PATH"
-fi
-cd tests/clients/programs/go
-if gofmt -d . | grep .; then exit 1; fi
+find_go
+if gofmt -d tests/{apps,clients}/programs/go | grep .; then exit 1; fi
 # The libraries must be compiled for their types, but need not be optimized.
-CGO_ENABLED=0 GOGC=400 go vet -gcflags='all=-N -l -dwarf=false' .
+for programs in tests/{apps,clients}/programs/go; do
+    CGO_ENABLED=0 GOGC=400 go vet -C "$programs" -gcflags='all=-N -l -dwarf=false' .
+done
 echo "the client programs pass their lints"

@@ -93,6 +93,13 @@ find_cargo() {
     fi
 }
 
+# Debian 12 has Go 1.19, which the client libraries refuse.
+find_go() {
+    if command -v go >/dev/null; then return; fi
+    [ -d target/go ] || scripts/from-conda.sh "$PWD/target/go" 'go-nocgo>=1.26'
+    PATH="$PWD/target/go/bin:$PATH"
+}
+
 # server_of NAME: the program of a server of scripts/servers.sh, or of the "installed" one.
 server_of() {
     case "$1" in

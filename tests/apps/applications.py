@@ -1,19 +1,22 @@
 """The applications, with their versions. Those from Debian have the versions of Debian 12.
 
 Each is a program of programs/ whose last argument is `produce` or `work`. It gets SERVER (`host:port`) or else SENTINELS
-(`host:port,..`) in its environment, and appends lines to the file LEDGER:
+(`host:port,..`) in its environment. Behind gateways, SERVERS has all of them. It appends lines to the file LEDGER:
 
     accepted JOB         the producer has read this name from its input, and the application has taken the job
     refused JOB TEXT     .. and the application has reported an error instead
     ran JOB              a worker has done the job, which takes 10 ms
     error TEXT           a worker has reported an error
     waited SECONDS       a worker's call has taken this long
+
+The job of a cache is a write. It has run when all caches show the new value, so an entry that stays stale is a lost job.
 """
 
 import math
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from libraries import PROGRAMS as LIBRARIES
 from program import Program
 
 REDIS_PY = "redis==8.2.1"
@@ -23,11 +26,13 @@ SPRING = [
     "jakarta.servlet:jakarta.servlet-api:6.0.0",
     "io.lettuce:lettuce-core:6.6.0.RELEASE",
 ]
+SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", "ioredis@5.11.1"]
 LARAVEL = ["php-cli", "php-redis", "php-predis", "php-laravel-framework"]
 # The ways of ways.py.
 PLAIN_URL = ("node",)
 ANY_URL = ("node", "sentinel", "stock")
 ALL_WAYS = (*ANY_URL, "gateway")
+GATEWAYS = ("gateway", "plain")
 
 
 @dataclass
@@ -37,6 +42,8 @@ class Application(Program):
     title: str = ""
     # How many processes work.
     workers: int = 1
+    # How many gateways it is given.
+    gateways: int = 1
     # Further settings of the module.
     settings: list = field(default_factory=list)
     # Whether its first jobs go to a plain server, whose data the cluster then takes over.
@@ -45,7 +52,12 @@ class Application(Program):
 
     sources = Path(__file__).resolve().parent / "programs"
     target = sources.parents[2] / "target" / "apps"
-    shared_classes = ()
+    shared_classes = ("Ledger",)
+
+    @property
+    def directory(self):
+        """Maven is slow, so an application uses the directory of a library that has the same packages."""
+        return next((library.directory for library in LIBRARIES if self.maven and library.maven == self.maven), super().directory)
 
 
 APPLICATIONS = {
@@ -70,6 +82,19 @@ APPLICATIONS = {
             moves_in=True,
             longest_call_s=2,
         ),
-        Application("spring", ["Expiries"], PLAIN_URL, title="Spring Session 3.5", maven=" ".join(SPRING), workers=0),
+        Application("spring", ["Sessions"], PLAIN_URL + GATEWAYS, title="Spring Session 3.5", maven=" ".join(SPRING), workers=0),
+        Application(
+            "rueidis",
+            [Application.target / "rueidis"],
+            GATEWAYS,
+            title="rueidis 1.0",
+            build=["go", "build", "-C", "go", "-o", Application.target / "rueidis"],
+            workers=0,
+            gateways=3,
+        ),
+        Application(
+            "redisson", ["LocalCaches"], GATEWAYS, title="Redisson 4.8", maven="org.redisson:redisson:4.8.0", workers=0, gateways=3
+        ),
+        Application("socket.io", ["node", "socket_io_servers.js"], GATEWAYS, title="socket.io 4.8", npm=SOCKET_IO, workers=0, gateways=3),
     ]
 }

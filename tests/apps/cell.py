@@ -15,7 +15,7 @@ from applications import APPLICATIONS
 from crew import BACKLOG, Crew
 from nodes import PATIENCE_S, Refused, enter_private_network, free_ports
 from outcomes import COLUMNS
-from ways import WAYS, Plain, address, new_installation
+from ways import Plain, address, new_installation, servers_of
 
 # Longer than any of the programs waits before it runs an unfinished job again, if it does so within minutes.
 IDLE_S = 15
@@ -85,7 +85,7 @@ def drain(servers, crew):
 
 
 def run(application, column, events, directory, settings):
-    servers = WAYS[column.way](directory, new_installation() + application.settings + settings)
+    servers = servers_of(column.way, directory, new_installation() + application.settings + settings, application.gateways)
     crew, struck, broken_off = Crew(application, directory), 0, ""
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(servers.stop)

@@ -18,14 +18,20 @@ class Column:
     # A stock Sentinel takes many seconds for each event.
     most_events: float = math.inf
 
+    @property
+    def has_module(self):
+        return self.way not in ("stock", "plain")
+
 
 COLUMNS = {
     "node-hand-over": Column("a node that survives: hand-over", "node", False, ALL),
     "node-kill": Column("a node that survives: `kill -9`", "node", True, ALL),
+    "gateway-hand-over": Column("a gateway: hand-over", "gateway", False, ALL),
     "gateway-kill": Column("a gateway: `kill -9`", "gateway", True, ALL),
     "sentinel-hand-over": Column("Sentinel URL: hand-over", "sentinel", False, JOBS),
     "stock-hand-over": Column("stock Sentinel: `FAILOVER`", "stock", False, (), most_events=1),
     "stock-kill": Column("`kill -9`", "stock", True, (), most_events=5),
+    "plain-server": Column("a plain server: no fault", "plain", False, ALL, most_events=3),
 }
 
 

@@ -2,6 +2,7 @@
 
 Each cell of the table has servers of its own, with the settings of a new installation. It is `lost / doubled / stuck / errors`,
 or 0 if all are. The run fails unless all are 0, but for the errors with a Sentinel URL. The stock Sentinel is not judged.
+A program that fails on the plain server has a defect of its own.
 """
 
 import argparse
@@ -42,8 +43,8 @@ def run_cell(application, column, events, settings):
 
 
 def counts(cells, failures):
-    """The last line. The stock Sentinel is left out."""
-    ours = [outcome for (_, column), outcome in cells.items() if COLUMNS[column].judged]
+    """The last line. Servers without the module are left out."""
+    ours = [outcome for (_, column), outcome in cells.items() if COLUMNS[column].has_module]
     faults = ", ".join(f"{sum(len(getattr(outcome, name)) for outcome in ours)} {name}" for name in ALL)
     return (
         f"{len({name for name, _ in cells})} applications, {sum(outcome.events for outcome in ours)} events, "
@@ -67,11 +68,12 @@ def parse_options():
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the module")
     parser.add_argument("--install", action="store_true", help="only install and compile the applications")
     parser.add_argument("--missing-packages", action="store_true", help="list the Debian packages to install, and exit")
+    parser.add_argument("--needs-go", action="store_true", help="exit with 0 if one of the applications is written in Go")
     options = parser.parse_args()
     for name in set(options.applications) - APPLICATIONS.keys():
         parser.error(f"there is no application {name}: choose from {', '.join(APPLICATIONS)}")
     names = options.applications or [name for name, application in APPLICATIONS.items() if application.short or not options.short]
-    columns = options.column or [name for name, column in COLUMNS.items() if column.judged or not options.short]
+    columns = options.column or [name for name, column in COLUMNS.items() if column.has_module or not options.short]
     options.cells = [
         (name, column)
         for name in APPLICATIONS
@@ -90,6 +92,8 @@ def main():
     applications = [APPLICATIONS[name] for name in dict(options.cells)]
     if options.missing_packages:
         return print(*{package for application in applications for package in application.missing_packages()})
+    if options.needs_go:
+        return 0 if any(application.build[:1] == ["go"] for application in applications) else 1
     for application in applications:
         if lacking := application.lacks():
             return f"{application.name} needs {lacking}"

@@ -1,10 +1,10 @@
-"""The ways in which an application reaches three servers, and what is done to those."""
+"""The ways in which an application reaches its servers, and what is done to those."""
 
 import itertools
 import re
 from pathlib import Path
 
-from nodes import Cluster, Node, Refused, free_ports, wait_for
+from nodes import BehindGateways, Cluster, Node, Refused, free_ports, wait_for
 
 SHIPPED = Path(__file__).resolve().parents[2] / "packaging" / "raft.conf"
 
@@ -56,34 +56,23 @@ class SurvivingNode(Members):
         return self.leader()
 
 
-class Gateway(Members):
-    """A plain URL to a gateway. Of three kills two meet the leader, and one the member that the gateway taps."""
+class Gateways(Members, BehindGateways):
+    """Plain URLs to gateways. Of three kills two meet the leader, and one the member that a gateway taps."""
 
-    def __init__(self, directory, settings):
-        super().__init__(directory, settings)
-        self.gateway = Node(4, free_ports(1), directory / "gateway", [])
+    def __init__(self, directory, settings, count):
+        super().__init__(directory, settings, count)
         self.victims = itertools.cycle([self.leader, self.tapped, self.leader])
-        command = self.gateway.command
-        command[command.index("--loadmodule") + 2 :] = ["gateway=yes", f"seeds={','.join(map(address, self.nodes))}"]
-
-    def form(self):
-        super().form()
-        self.gateway.start()
-        wait_for("the gateway", lambda: self.gateway.info().get("raft_ready") == "yes")
+        self.tapping = itertools.cycle(self.gateways)
 
     def environment(self):
-        return {"SERVER": address(self.gateway)}
+        return {"SERVER": address(self.gateways[0]), "SERVERS": ",".join(map(address, self.gateways))}
 
     def tapped(self):
-        members = {address(node): node for node in self.nodes}
-        return wait_for("the gateway to tap a member", lambda: members.get(self.gateway.info().get("raft_gateway_member")))
+        gateway, members = next(self.tapping), {address(node): node for node in self.nodes}
+        return wait_for("the gateway to tap a member", lambda: members.get(gateway.info().get("raft_gateway_member")))
 
     def victim(self):
         return next(self.victims)()
-
-    def stop(self):
-        super().stop()
-        self.gateway.kill()
 
 
 class SentinelUrl(Members):
@@ -163,4 +152,31 @@ class StockSentinel:
             server.kill()
 
 
-WAYS = {"node": SurvivingNode, "gateway": Gateway, "sentinel": SentinelUrl, "stock": StockSentinel}
+class OneServer:
+    """A server without the module takes the place of all gateways, and nothing happens to it. This is the control of a program."""
+
+    def __init__(self, directory, count):
+        self.server, self.count = Plain(1, free_ports(1), directory / "server"), count
+
+    def form(self):
+        self.server.start()
+
+    def environment(self):
+        return {"SERVER": address(self.server), "SERVERS": ",".join([address(self.server)] * self.count)}
+
+    def leader(self):
+        return self.server
+
+    def hand_over(self):
+        pass
+
+    def stop(self):
+        self.server.kill()
+
+
+def servers_of(way, directory, settings, gateways):
+    if way == "gateway":
+        return Gateways(directory, settings, gateways)
+    if way == "plain":
+        return OneServer(directory, gateways)
+    return {"node": SurvivingNode, "sentinel": SentinelUrl, "stock": StockSentinel}[way](directory, settings)

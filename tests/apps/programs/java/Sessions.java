@@ -1,10 +1,4 @@
-import java.io.BufferedReader;
 import java.io.IOException;
-import java.io.InputStreamReader;
-import java.io.UncheckedIOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
-import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
@@ -12,7 +6,6 @@ import org.springframework.context.annotation.AnnotationConfigApplicationContext
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.event.EventListener;
-import org.springframework.core.NestedExceptionUtils;
 import org.springframework.data.redis.connection.Message;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.StringRedisTemplate;
@@ -26,21 +19,14 @@ import org.springframework.session.events.SessionDeletedEvent;
 import org.springframework.session.events.SessionExpiredEvent;
 
 /**
- * Spring Data Redis and Spring Session. A job is a key that expires, or one time in ten a session. It has run when Spring has
- * announced the expiry. Spring itself turns the notifications on, at the one node that it knows.
+ * Spring Data Redis and Spring Session. Of ten jobs, one is a session that expires, one a session that is deleted, and the others
+ * are keys that expire. A job has run when Spring has announced that event. Spring itself turns the notifications on, at the one
+ * server that it knows.
  */
 @Configuration(proxyBeanMethods = false)
 @EnableRedisIndexedHttpSession(maxInactiveIntervalInSeconds = 1)
-public class Expiries {
+public class Sessions {
     private static final Map<String, String> JOB_OF_SESSION = new ConcurrentHashMap<>();
-
-    static void note(String line) {
-        try {
-            Files.writeString(Path.of(System.getenv("LEDGER")), line.replace('\n', ' ') + "\n", StandardOpenOption.APPEND);
-        } catch (IOException error) {
-            throw new UncheckedIOException(error);
-        }
-    }
 
     @Bean
     LettuceConnectionFactory connections() {
@@ -53,42 +39,43 @@ public class Expiries {
         return new KeyExpirationEventMessageListener(container) {
             @Override
             protected void doHandleMessage(Message key) {
-                if (key.toString().startsWith("job-")) note("ran " + key);
+                if (key.toString().startsWith("job-")) Ledger.note("ran " + key);
             }
         };
     }
 
     @EventListener
     void expired(SessionExpiredEvent event) {
-        note("ran " + JOB_OF_SESSION.get(event.getSessionId()));
+        String job = JOB_OF_SESSION.get(event.getSessionId());
+        Ledger.note(isDeleted(job) ? "error " + job + " is announced as expired" : "ran " + job);
     }
 
     @EventListener
     void deleted(SessionDeletedEvent event) {
-        note("error " + JOB_OF_SESSION.get(event.getSessionId()) + " is announced as deleted");
+        String job = JOB_OF_SESSION.get(event.getSessionId());
+        Ledger.note(isDeleted(job) ? "ran " + job : "error " + job + " is announced as deleted");
     }
 
-    static <S extends Session> void createSession(SessionRepository<S> sessions, String job) {
+    static boolean isDeleted(String job) {
+        return job.endsWith("5");
+    }
+
+    static <S extends Session> void useSession(SessionRepository<S> sessions, String job) {
         S session = sessions.createSession();
         JOB_OF_SESSION.put(session.getId(), job);
+        if (isDeleted(job)) session.setMaxInactiveInterval(Duration.ofHours(1));
         sessions.save(session);
+        if (isDeleted(job)) sessions.deleteById(session.getId());
     }
 
     public static void main(String[] arguments) throws IOException, InterruptedException {
-        var context = new AnnotationConfigApplicationContext(Expiries.class);
+        Ledger.noteUncaughtErrors();
+        var context = new AnnotationConfigApplicationContext(Sessions.class);
         var sessions = context.getBean(RedisIndexedSessionRepository.class);
         var redis = new StringRedisTemplate(context.getBean(LettuceConnectionFactory.class));
-        var jobs = new BufferedReader(new InputStreamReader(System.in));
-        for (String job = jobs.readLine(); job != null; job = jobs.readLine()) {
-            try {
-                if (job.endsWith("0")) createSession(sessions, job);
-                else redis.opsForValue().set(job, "", Duration.ofMillis(200));
-                note("accepted " + job);
-            } catch (RuntimeException error) {
-                note("refused " + job + " " + NestedExceptionUtils.getMostSpecificCause(error));
-            }
-        }
-        // The last expiries are still to come.
-        Thread.currentThread().join();
+        Ledger.produce(job -> {
+            if (job.endsWith("0") || isDeleted(job)) useSession(sessions, job);
+            else redis.opsForValue().set(job, "", Duration.ofMillis(200));
+        });
     }
 }
