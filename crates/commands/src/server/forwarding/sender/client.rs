@@ -99,6 +99,13 @@ impl<H: Handles> Client<H> {
         }
     }
 
+    /// A new client, in the memory of an idle one if there is one.
+    pub fn reusing(idle: Option<Box<Self>>, host: &impl Host<H>, id: u64) -> Box<Self> {
+        let Some(mut client) = idle else { return Box::new(Client::new(host, id)) };
+        *client = Client { pipeline: client.pipeline.renew(), ..Client::new(host, id) };
+        client
+    }
+
     /// Records the term of the present leader, or that there is no leader.
     pub fn note_term(&mut self, term: Option<u64>) {
         self.is_interrupted |= term.is_none_or(|term| *self.first_term.get_or_insert(term) != term);

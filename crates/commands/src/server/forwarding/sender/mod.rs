@@ -70,6 +70,7 @@ use std::time::Duration;
 
 /// How soon backlogs are measured again while a connection waits for one. The server does not tell when it has written.
 const FLOW_PERIOD: Duration = Duration::from_millis(1);
+const MAX_SPARE_CLIENTS: usize = 512;
 
 /// The numbers of commands since this process began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +89,9 @@ pub struct Counts {
 pub struct Sender<H: Handles> {
     /// The clients whose pipelines are not idle.
     clients: FxHashMap<u64, Box<Client<H>>>,
+    /// The memory of clients that have become idle. A client that does not pipeline does so after each command.
+    #[allow(clippy::vec_box)] // they return to `clients` without an allocation
+    spare: Vec<Box<Client<H>>>,
     /// The clients with commands but no batch under way, in order of arrival, unless they stand in line at the pool.
     due: Vec<u64>,
     pacing: Pacing,
@@ -115,6 +119,7 @@ impl<H: Handles> Default for Sender<H> {
     fn default() -> Self {
         Sender {
             clients: Default::default(),
+            spare: Default::default(),
             due: Default::default(),
             pacing: Default::default(),
             burst: Default::default(),
@@ -236,7 +241,7 @@ impl<H: Handles> Sender<H> {
         if self.pacing.is_full() {
             self.send_due(host, Some(id));
         }
-        let client = self.clients.entry(id).or_insert_with(|| Box::new(Client::new(host, id)));
+        let client = self.clients.entry(id).or_insert_with(|| Client::reusing(self.spare.pop(), host, id));
         let is_first = client.pipeline.unanswered() == 0;
         match client.push(host, (&mut self.scripts, &mut self.encoder), call, self.shutdown.withholds(class))
         {
@@ -365,6 +370,8 @@ impl<H: Handles> Sender<H> {
         }
         if !client.pipeline.is_idle() || result.is_err() {
             self.clients.insert(id, client);
+        } else if self.spare.len() < MAX_SPARE_CLIENTS && client.pipeline.is_small() {
+            self.spare.push(client);
         }
         if let Err(reason) = result {
             host.carry_out(Effect::Explain(id, reason));

@@ -100,6 +100,17 @@ impl<S> Default for Pipeline<S> {
 }
 
 impl<S> Pipeline<S> {
+    /// A new pipeline with the memory of this idle one.
+    pub fn renew(&mut self) -> Pipeline<S> {
+        assert!(self.is_idle(), "P2: no command passes to another client");
+        Pipeline { commands: std::mem::take(&mut self.commands), ..Pipeline::default() }
+    }
+
+    /// Whether the pipeline has room for only a few commands.
+    pub fn is_small(&self) -> bool {
+        self.commands.capacity() <= 8
+    }
+
     /// Continues a transaction that this node's server has begun.
     pub fn adopt(&mut self, replay: Replay) -> Option<()> {
         replay.steps()?.iter().for_each(|step| self.transaction.note(step.verb, &step.forwarded_session));
