@@ -69,8 +69,13 @@ pub fn at_fence(
     ctx: &Ctx,
     state: &'static Serving,
     slot: u16,
+    is_in_transaction: bool,
     again: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
 ) -> Done {
+    let turn_away = || state.forwarding.nodes.turn_away_shared(ctx.client_id(), is_in_transaction);
+    if let Some(error) = ctx.can_block().then(turn_away).flatten() {
+        return ctx.reply_error(&error);
+    }
     match block(ctx, state, Box::new(again), Some(slot)) {
         Some(()) => Done,
         None => ctx.reply_error(&errors::fenced(slot)),

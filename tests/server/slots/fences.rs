@@ -216,6 +216,28 @@ fn followers_read_and_forward_by_the_map() {
 }
 
 #[test]
+fn forwarded_command_at_a_fence_delays_no_command_for_another_slot() {
+    let _serial = serial(seconds(240));
+    let mut stage = Stage::start();
+    let (leader, follower) = (stage.leader, stage.follower);
+    (0..3).for_each(|node| drop(stage.client(node, "CONFIG SET raft.follower-proxy yes", "OK")));
+    let connect = |stage: &Stage| stage.client(follower, "EXISTS none", "0");
+    let lines = ["GET k", "GET k", "GET k", "INCR {k}1", "INCR {k}2", "INCR {k}3", "MULTI; INCR {k}4; EXEC"];
+    let (mut waiters, mut other) = (lines.map(|_| connect(&stage)), connect(&stage));
+    stage.client(leader, "SET k 1", "OK");
+    stage.fence("k");
+    for (at, (waiter, line)) in waiters.iter_mut().zip(lines).enumerate() {
+        send(waiter, line);
+        stage.cluster.wait_blocked(leader, at + 1);
+        says(&mut other, "INCR other", &(at + 1).to_string());
+        says(&mut other, "GET other", &(at + 1).to_string());
+    }
+    stage.end_fence(false);
+    waiters[..6].iter_mut().for_each(|waiter| expect(waiter, "1", "behind the fence"));
+    expect(&mut waiters[6], "OK; TRYAGAIN; EXECABORT", "a transaction");
+}
+
+#[test]
 fn a_fence_waits_for_commands_that_have_passed_the_check() {
     let _serial = serial(seconds(240));
     let mut stage = Stage::start();

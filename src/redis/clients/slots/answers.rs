@@ -45,7 +45,7 @@ pub fn answer_wrapped(
         Checked::SendsHere => denial().unwrap_or_else(|| redirect::send_here(ctx, state, command)),
         Checked::Refuses(stop) => denial().unwrap_or_else(|| refuse(ctx, state, stop)),
         Checked::Waits(slot) => denial().unwrap_or_else(|| {
-            wait::at_fence(ctx, state, slot, move |ctx, words| {
+            wait::at_fence(ctx, state, slot, false, move |ctx, words| {
                 match stopped::is_sent_again(&known, slot, state.gate.admits(), checker) {
                     true => redirect::send_here(ctx, state, &words[1..]),
                     false => data::again(state)(ctx, words),
@@ -108,7 +108,7 @@ fn answer_discarded(ctx: &Ctx, state: &'static Serving, verdict: Discarded) -> D
         Discarded::Queues => ctx.reply_status("QUEUED"),
         Discarded::SendsAgain(slot) => send_again(ctx, state, slot),
         Discarded::Waits(slot) => {
-            wait::at_fence(ctx, state, slot, move |ctx, _| send_again(ctx, state, slot))
+            wait::at_fence(ctx, state, slot, true, move |ctx, _| send_again(ctx, state, slot))
         }
         Discarded::Refuses(stop) => refuse(ctx, state, stop),
     }

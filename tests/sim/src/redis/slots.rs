@@ -166,6 +166,11 @@ impl Server {
             }
             (None, true) => Reply::NoLeader,
             (Some(Stop::Fenced(_)), _) if is_fresh => {
+                let is_in_transaction = self.clients.get(id).transaction.is_some();
+                if let Some(error) = self.proxy.forwarding.nodes.turn_away_shared(id, is_in_transaction) {
+                    self.reply(id, 0, Reply::Aside(error));
+                    return true;
+                }
                 coverage::mark("client waited at a fence");
                 let connection = self.connections.get_mut(&id).expect("it asks");
                 connection.waiting = Some((request.clone(), turn.now_us + LEADER_WAIT_US));

@@ -73,6 +73,10 @@ impl Connection {
         self.service != Service::Single
     }
 
+    fn is_shared(&self) -> bool {
+        self.issuer.as_ref().is_some_and(|issuer| issuer.tag.is_shared)
+    }
+
     fn is_stopped(&self) -> bool {
         self.is_fenced || self.is_cut
     }
@@ -389,10 +393,9 @@ impl Nodes {
         }
         // Within `MULTI` the server would queue the redirection, so a transaction is cut off at its start.
         let may_cut = !connection.is_stopped() && !host.is(Fact::IsBusy) && !host.is(Fact::IsQueuing(client));
-        let is_shared = connection.issuer.as_ref().is_some_and(|issuer| issuer.tag.is_shared);
         let is_cut = match class.writes() || matches!(class, Class::Publish | Class::Transaction) {
             true => may_cut && !self.reserve_receipt(host, connection),
-            false => may_cut && is_shared && host.backlog(client) >= SHARED_BACKLOG_BYTES,
+            false => may_cut && connection.is_shared() && host.backlog(client) >= SHARED_BACKLOG_BYTES,
         };
         if is_cut {
             connection.cut();
@@ -438,6 +441,19 @@ impl Nodes {
             error.push(' ');
         }
         error + &connection.nonce
+    }
+
+    /// The error for a command that would wait at a fence, if it came in a shared batch (P20). The sender then gives the
+    /// command a connection of its own: after a few cuts, or at once if it has to replay a transaction.
+    pub fn turn_away_shared(&self, client: u64, is_in_transaction: bool) -> Option<String> {
+        {
+            let mut connections = self.connections.borrow_mut();
+            let connection = connections.get_mut(&client).filter(|found| found.is_shared())?;
+            if !is_in_transaction {
+                connection.cut();
+            }
+        }
+        Some(self.redirect(client, &[], None))
     }
 
     /// The error for a command that was not executed, if a forwarding node has sent it. That node then sends the command

@@ -332,3 +332,18 @@ fn leader_names_the_running_command_by_its_position() {
     (0..3).for_each(|_| assert!(server.execute("GET", 0, "")));
     assert_eq!(server.forwarding.nodes.culprit(CLIENT), Some(Culprit::new(shared_tag(3, 0).name, 2)));
 }
+
+#[test]
+fn only_a_command_on_a_connection_of_its_own_waits_at_a_fence() {
+    for (is_in_transaction, error) in [(false, "LATER nonce"), (true, "MOVED 0 ? nonce")] {
+        let mut server = Server::greeted(Service::Batches);
+        server.take_tag(shared_tag(3, 2));
+        server.execute("INCR", 0, "");
+        assert_eq!(
+            server.forwarding.nodes.turn_away_shared(CLIENT, is_in_transaction).as_deref(),
+            Some(error)
+        );
+        assert!(!server.execute("INCR", 0, ""));
+    }
+    assert_eq!(Server::leading(5, 1).forwarding.nodes.turn_away_shared(CLIENT, false), None);
+}
