@@ -140,7 +140,9 @@ impl Flow {
             let Paused { client, connection, size, is_urgent } = paused;
             let most = if size == ReplySize::Long { LONG_PLACES } else { MEDIUM_PLACES };
             let has_room = is_urgent || self.has_room(client, now);
-            if places.iter().filter(|place| place.size == size).count() >= most || !has_room {
+            // P22: an urgent connection waits only for replies that are still arriving, not for their readers.
+            let taken = places.iter().filter(|place| place.size == size && (place.is_arriving || !is_urgent));
+            if taken.count() >= most || !has_room {
                 self.paused.push_back(paused);
                 continue;
             }
@@ -201,6 +203,18 @@ mod tests {
         let mut flow = Flow::default();
         flow.measure(1, 20 << 20, 5, || 0, NOW);
         assert!(flow.has_room(1, NOW));
+    }
+
+    #[test]
+    fn a_connection_with_replies_for_others_waits_for_no_reader() {
+        let mut flow = Flow::default();
+        (1..=2).for_each(|client| pause(&mut flow, client, ReplySize::Long));
+        assert_eq!(flow.resume(NOW), [1, 2]);
+        flow.pause(Paused { client: 3, connection: 3, size: ReplySize::Long, is_urgent: true });
+        assert_eq!(flow.resume(NOW), []);
+        flow.note_report(1, NOW);
+        flow.measure(1, 10 << 20, 10 << 20, || 0, NOW);
+        assert_eq!(flow.resume(NOW), [3]);
     }
 
     #[test]

@@ -170,7 +170,9 @@ impl<H: Handles> Sender<H> {
         if size == ReplySize::Short && !batch.has_long_replies(part) && self.flow.has_room(client, now) {
             return host.carry_out(Effect::TellRaft(ToLinks::Resume { client: connection }));
         }
-        self.long_readers.add(client, now);
+        if batch.waiting().any(|part| part.client == client) {
+            self.long_readers.add(client, now);
+        }
         self.connections.stop_sharing(connection);
         let mut waiting = Vec::new();
         for number in self.connections.batches(connection) {
