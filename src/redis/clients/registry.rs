@@ -191,7 +191,7 @@ pub fn ask(
     request: Request,
     then: impl FnOnce(&Ctx, &[&Str], Outcome) -> Done + 'static,
 ) -> Done {
-    let asks = state.reports.reporter.borrow().has_registry() && !wait::is_loading(ctx, &state.roles);
+    let asks = is_there(state) && !wait::is_loading(ctx, &state.roles);
     let Some(blocked) = asks.then(|| Blocked::new(ctx)).flatten() else {
         return then(ctx, words, Outcome::Local);
     };
@@ -200,6 +200,11 @@ pub fn ask(
     state.reports.reporter.borrow_mut().ask(request, waiter, clock::now_us(), wait_us);
     advance_soon(state);
     Done
+}
+
+/// Whether the leader keeps a registry for this server.
+pub fn is_there(state: &Serving) -> bool {
+    state.reports.reporter.borrow().has_registry()
 }
 
 pub fn end_turn(state: &Serving) {

@@ -93,8 +93,8 @@ fn remember_keyspace(views: &Views, outcome: &Outcome) {
                 views.keyspace.replace(String::from_utf8_lossy(text).into());
             }
         }
-        Outcome::Local => drop(views.keyspace.take()),
-        Outcome::NoLeader => {}
+        Outcome::Local if !registry::is_there(views.admin.serving) => drop(views.keyspace.take()),
+        Outcome::Local | Outcome::NoLeader => {}
     }
 }
 

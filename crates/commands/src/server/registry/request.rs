@@ -9,6 +9,7 @@
 //! A count replaces the earlier one of the same connection. Release 0.4 answers a report with "wrong number of arguments".
 
 use super::counts::{Kind, Subscription};
+use super::reporter::MAX_NAME_BYTES;
 use crate::model::status::gateways::is_version;
 use crate::model::version::Server;
 use crate::resp::encode_command;
@@ -69,7 +70,8 @@ pub enum Query {
 }
 
 impl Query {
-    /// `words` follow `PUBSUB`. Returns `None` for `HELP`, and for what the server refuses.
+    /// `words` follow `PUBSUB`. Returns `None` for `HELP`, for what the server refuses, and for a pattern
+    /// that is too long for the registry.
     pub fn parse(words: &[&[u8]]) -> Option<Query> {
         let (subcommand, arguments) = words.split_first()?;
         let subcommand = subcommand.to_ascii_lowercase();
@@ -79,7 +81,9 @@ impl Query {
         };
         let owned = || arguments.iter().map(|word| word.to_vec());
         match (subcommand, arguments.len()) {
-            (b"channels", 0 | 1) => Some(Query::Channels(kind, owned().next())),
+            (b"channels", 0 | 1) if arguments.iter().all(|pattern| pattern.len() <= MAX_NAME_BYTES) => {
+                Some(Query::Channels(kind, owned().next()))
+            }
             (b"numsub", _) => Some(Query::Subscribers(kind, owned().collect())),
             (b"numpat", 0) if kind == Kind::Channel => Some(Query::Patterns),
             _ => None,
