@@ -164,6 +164,18 @@ fn own_setting_of_a_gateway_counts_without_sharing_and_only_its_subscribers_make
 }
 
 #[test]
+fn first_subscriber_hears_of_the_write_that_it_sends_behind_its_subscription() {
+    let _serial = serial(seconds(120));
+    let (_cluster, gateway) = small_cluster();
+    let mut client = gateway.connect();
+    client.run("HELLO 3");
+    assert!(client.run("CONFIG SET notify-keyspace-events E$").is_ok());
+    let received = transcript(&mut client, "SUBSCRIBE __keyevent@0__:set;SET k v");
+    let event = "message __keyevent@0__:set k";
+    assert!(received.contains(event) || client.receive().unwrap().text() == event, "{received:?}");
+}
+
+#[test]
 fn caches_and_subscribers_outlive_each_member() {
     let _serial = serial(seconds(300));
     let server_arguments = Some("--notify-keyspace-events Eg".into());

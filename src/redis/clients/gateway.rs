@@ -78,6 +78,11 @@ impl Subscribers {
         self.tell_wants(state);
     }
 
+    /// Whether the client's subscription is not answered yet (A8).
+    pub fn holds(&self, client: u64) -> bool {
+        self.notified.borrow().holds(client)
+    }
+
     /// The client has disconnected.
     pub fn forget(&self, client: u64) {
         for listens in [Listens::Messages, Listens::Lapses] {

@@ -145,6 +145,7 @@ impl Host<Real> for Server<'_> {
             Fact::HasSentinelClients => state.bridge.has_sentinel_clients(),
             Fact::HasHungUp(id) => output::has_hung_up(id),
             Fact::AwaitsLogin(id) => state.awaits_login(id),
+            Fact::AwaitsSubscription(id) => state.gateway.as_ref().is_some_and(|all| all.holds(id)),
             Fact::HasReplies(id) => output::has_replies(id),
             Fact::UndercountsBacklog => state.quirks.refers_to_strings,
             Fact::MayWatch(id) => state.clients.get(id).watches,

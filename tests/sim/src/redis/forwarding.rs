@@ -259,7 +259,8 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             | Fact::Caches(_)
             | Fact::UndercountsBacklog
             | Fact::HasSentinelClients
-            | Fact::AwaitsLogin(_) => false,
+            | Fact::AwaitsLogin(_)
+            | Fact::AwaitsSubscription(_) => false,
             Fact::HasHungUp(id) => server.connections.get(&id).is_some_and(|one| one.closed),
             // The replies to writes then wait for the feed.
             Fact::HasTrackers => self.status().node_id % 2 == 0 && self.status().gateway.is_none(),

@@ -62,6 +62,8 @@ pub enum Fact {
     HasHungUp(u64),
     /// The cluster's users may not allow the client's login. The leader checks only rights, not passwords.
     AwaitsLogin(u64),
+    /// The client has subscribed to keyspace events that the leader does not log yet. It would miss those of its own writes.
+    AwaitsSubscription(u64),
     /// The server has output for the client that it has not written.
     HasReplies(u64),
     /// [`Host::backlog`] leaves out long strings until they are written, because the output only refers to them.

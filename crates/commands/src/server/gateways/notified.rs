@@ -79,6 +79,10 @@ impl Notified {
         !self.held.is_empty()
     }
 
+    pub fn holds(&self, client: u64) -> bool {
+        self.held.contains_key(&client)
+    }
+
     /// The server is about to subscribe a client, which may wait for `wait_us`.
     pub fn subscribe(&mut self, view: View, client: u64, wish: Wish, wait_us: u64) -> Option<Effect> {
         if self.is_empty() {

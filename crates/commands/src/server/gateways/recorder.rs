@@ -23,6 +23,8 @@ pub struct Recorder {
     classes: Classes,
     events: Vec<u8>,
     is_full: bool,
+    /// The server has announced an event of any class in this turn.
+    has_changes: bool,
     /// The end of the stream after the last turn.
     offset: u64,
     /// The last [`Demand::requests`], and whether it has yet to get its record.
@@ -37,6 +39,7 @@ impl Recorder {
 
     /// The leader's server has announced an event.
     pub fn note(&mut self, class: Classes, database: u32, event: &[u8], key: &[u8]) {
+        self.has_changes |= self.is_on();
         if self.is_on() && !(class & (self.classes | Classes::LAPSES)).is_empty() {
             self.is_full |= self.events.len() + event.len() + key.len() > MAX_RECORD_BYTES;
             if !self.is_full {
@@ -62,12 +65,13 @@ impl Recorder {
             return Vec::new();
         }
         let (events, is_full) = (std::mem::take(&mut self.events), std::mem::take(&mut self.is_full));
+        let has_changes = std::mem::take(&mut self.has_changes);
         let answers = stream == Stream::Open && std::mem::take(&mut self.is_requested);
         let has_effects = offset != self.offset
             && match stream {
                 Stream::Closed => false,
                 // The server's own pings move the stream too.
-                Stream::Restricted => is_full || !events.is_empty(),
+                Stream::Restricted => has_changes,
                 Stream::Open => answers || !recorded.is_empty(),
             };
         let mut record = Vec::new();
@@ -143,6 +147,15 @@ mod tests {
         let demand = Demand { requests: 2, ..WANTED };
         assert!(turn(&mut recorder, demand, Stream::Restricted, true).is_empty());
         assert_eq!(turn(&mut recorder, demand, Stream::Open, false), remarks(&[Item::Classes(STRINGS)]));
+    }
+
+    #[test]
+    fn write_before_a_pause_is_logged_as_recorded_even_if_nobody_wants_its_event() {
+        let mut recorder = Recorder::default();
+        turn(&mut recorder, WANTED, Stream::Open, false);
+        recorder.note(Classes(16), 0, b"lpush", b"l");
+        assert_eq!(turn(&mut recorder, WANTED, Stream::Restricted, true), remarks(&[Item::Classes(STRINGS)]));
+        assert!(turn(&mut recorder, WANTED, Stream::Restricted, true).is_empty());
     }
 
     #[test]

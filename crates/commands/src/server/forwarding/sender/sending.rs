@@ -171,6 +171,7 @@ impl<H: Handles> Sender<H> {
         let (target, term, now) = (target.as_ref(), *term, *now);
         client.note_term(target.map(|_| term));
         let awaits_login = target.is_some() && host.is(Fact::AwaitsLogin(client.id));
+        let is_held = awaits_login || host.is(Fact::AwaitsSubscription(client.id));
         while let Some(first) = client.pipeline.first().filter(|first| !first.is_withheld) {
             let is_declined = !client.pipeline.continues()
                 && target
@@ -195,7 +196,7 @@ impl<H: Handles> Sender<H> {
                     let refusal = refusal(host);
                     client.refuse(host, &refusal)?
                 }
-                (_, Some(target)) if client.attempts.may_send(now) && !awaits_login => {
+                (_, Some(target)) if client.attempts.may_send(now) && !is_held => {
                     client.check_presence(host)?;
                     if self.is_behind_in_reading(host, client.id, now) {
                         client.write_early(host, now);
