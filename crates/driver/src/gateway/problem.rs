@@ -42,7 +42,8 @@ impl Problem {
                         .into()
                 }
                 Some(ErrorCode::NoAuth | ErrorCode::NoPerm) => {
-                    format!("{error} Check raft.cluster-user, which needs +raft.tap, and raft.cluster-password")
+                    let error = error.reason().trim_end_matches('.');
+                    format!("{error}. Check raft.cluster-user, which needs +raft.tap, and raft.cluster-password")
                 }
                 _ => error.to_string(),
             },

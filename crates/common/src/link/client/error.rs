@@ -79,7 +79,9 @@ pub enum ErrorCode {
 }
 
 /// How the texts after `ERR` begin that have a code. Servers and earlier releases send them, so they cannot change.
-const ERR_TEXTS: [(&str, ErrorCode); 4] = [
+const ERR_TEXTS: [(&str, ErrorCode); 5] = [
+    // Before a login, a server refuses a command of more than ten words without looking at it.
+    ("Protocol error: unauthenticated", ErrorCode::NoAuth),
     ("max number of clients", ErrorCode::Full),
     ("unknown command", ErrorCode::UnknownCommand),
     ("unknown subcommand", ErrorCode::UnknownSubcommand),
