@@ -31,13 +31,20 @@ impl Split {
         Split(connection, id)
     }
 
-    /// Sends the second part once the client waits, and returns when the server has read it.
-    fn complete(&mut self, observer: &mut Connection) {
-        let mut shows =
-            |text: &str| observer.run(&format!("CLIENT LIST ID {}", self.1)).text().contains(text);
-        wait_for("the client to wait", PATIENCE, || shows(" flags=b"));
+    fn shows(&self, observer: &mut Connection, text: &str) -> bool {
+        observer.run(&format!("CLIENT LIST ID {}", self.1)).text().contains(text)
+    }
+
+    /// Sends the second part once the client waits.
+    fn send_rest(&mut self, observer: &mut Connection) {
+        wait_for("the client to wait", PATIENCE, || self.shows(observer, " flags=b"));
         self.0.send_raw(b"$4\r\nlast\r\n").expect("sent");
-        wait_for("the server to read", PATIENCE, || !shows(" qbuf=0 "));
+    }
+
+    /// The same, and returns when the server has read that part.
+    fn complete(&mut self, observer: &mut Connection) {
+        self.send_rest(observer);
+        wait_for("the server to read", PATIENCE, || !self.shows(observer, " qbuf=0 "));
     }
 
     fn expect(mut self, replies: &[&str]) {
@@ -76,7 +83,7 @@ fn pipeline_goes_on_after_a_pause() {
     }
 }
 
-/// The pipeline waits again at each read.
+/// The follower reads the rest of the pipeline only after the wait.
 #[test]
 fn pipeline_goes_on_after_reads_at_a_follower() {
     let _serial = serial(seconds(180));
@@ -87,7 +94,7 @@ fn pipeline_goes_on_after_reads_at_a_follower() {
     assert!(connection.run("READONLY").is_ok());
     cluster.stall_commits(&ids, leader);
     let mut client = Split::begin(connection, &["GET k"; 3]);
-    client.complete(&mut cluster.connect(follower));
+    client.send_rest(&mut cluster.connect(follower));
     cluster.proxy().heal_all();
     client.expect(&["v"; 3]);
 }
