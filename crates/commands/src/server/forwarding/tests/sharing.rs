@@ -93,7 +93,7 @@ fn batches_follow_each_other_on_one_connection_until_one_stalls() {
 fn thousands_of_clients_need_one_connection() {
     let mut server = Server::after(&[]);
     (1..=2000).for_each(|client| server.run_as(client, "INCR a"));
-    (0..2).for_each(|_| server.pass(Duration::ZERO));
+    (0..2).for_each(|_| server.pass(Duration::from_millis(3)));
     assert_eq!((server.sent().iter().sum::<usize>(), server.connections()), (2000, vec![1; 8]));
 }
 
