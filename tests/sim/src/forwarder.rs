@@ -48,6 +48,8 @@ struct Connection {
     /// When the last bytes so far arrive, in each direction.
     there_us: u64,
     back_us: u64,
+    /// A batch was lost on its way. As in TCP, no later one arrives either.
+    has_lost_batch: bool,
 }
 
 pub struct Forwarders {
@@ -140,7 +142,8 @@ impl Simulation {
             cut: 0,
         });
         let (host, life) = connection.to;
-        if self.network.is_cut(from.0, host) {
+        connection.has_lost_batch |= self.network.is_cut(from.0, host);
+        if connection.has_lost_batch {
             return self.queue.after(LAST_WORD_US, Event::ForwarderBreaks { connection: id });
         }
         // The rest of a batch may arrive much later, when the server has another role.
@@ -193,8 +196,16 @@ impl Simulation {
             (self.connections_made, self.machines[host].process.as_mut().expect("it has a node"));
         process.server.connect_node(id);
         let (client, to, address) = (batch.client, (host, process.life), batch.address.clone());
-        let connection =
-            Connection { from, client, to, address, batches: VecDeque::new(), there_us: 0, back_us: 0 };
+        let connection = Connection {
+            from,
+            client,
+            to,
+            address,
+            batches: VecDeque::new(),
+            there_us: 0,
+            back_us: 0,
+            has_lost_batch: false,
+        };
         self.forwarders.connections.insert(id, connection);
         Ok(id)
     }
