@@ -61,7 +61,9 @@ impl<H: Handles> Sender<H> {
             may_follow_up |= first.verb == Verb::Block;
             let is_blocked =
                 first.verb == Verb::Block && client.attempts.since_sent(host.now()) >= BLOCKED_AFTER;
-            if let Some(connection) = client.connection.filter(|_| is_blocked) {
+            // A command in doubt has no connection to end.
+            let is_open = |connection: &u64| self.connections.carries(*connection, client.batch);
+            if let Some(connection) = client.connection.filter(|it| is_blocked && is_open(it)) {
                 client.is_hung_up = true;
                 self.connections.spend(connection);
                 host.carry_out(Effect::TellRaft(ToLinks::HangUp { client: connection }));
