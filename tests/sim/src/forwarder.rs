@@ -331,13 +331,15 @@ impl Simulation {
     }
 
     fn lose_batch(&mut self, id: u64, (from, client): (End, u64), lost: Batch) {
-        let Batch { number: batch, tag, unanswered, .. } = lost;
+        let Batch { number: batch, tag, unanswered, answered, .. } = lost;
         coverage::mark("forwarded command of unknown outcome");
         if tag.is_none() {
             return self.report(from, client, batch, BatchOutcome::Unknown("simulated".into()));
         }
         if let Some(process) = self.process_at(from.0, from.1) {
-            let origins: BTreeSet<u64> = unanswered.iter().map(|(origin, _)| *origin).collect();
+            // The node's check of a `WATCH` has no origin. It belongs to the client whose reply came last.
+            let client_of = |origin: u64| answered.filter(|_| origin == 0).unwrap_or(origin);
+            let origins: BTreeSet<u64> = unanswered.iter().map(|(origin, _)| client_of(*origin)).collect();
             origins.into_iter().for_each(|origin| process.server.count_loss(origin));
         }
         for (origin, number) in unanswered {
