@@ -13,7 +13,7 @@ use cluster::{
 use crate::{modules, print_table, quantile, Module};
 
 const GATEWAYS: usize = 10;
-/// The numbers of clients, each with the commands of a round.
+/// Each load is a number of clients, and how many commands they send together in one round.
 const LOADS: [(usize, usize); 3] = [(1, 1_000), (20, 10_000), (200, 40_000)];
 const MANY_CLIENTS: usize = 2_000;
 const LONG_VALUE_BYTES: usize = 5_000_000;

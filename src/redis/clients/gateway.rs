@@ -78,7 +78,7 @@ impl Subscribers {
         self.tell_wants(state);
     }
 
-    /// Whether the client's subscription is not answered yet (A8).
+    /// Whether the reply to the client's subscription still waits for the leader to log events (A8).
     pub fn holds(&self, client: u64) -> bool {
         self.notified.borrow().holds(client)
     }

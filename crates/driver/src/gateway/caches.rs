@@ -13,7 +13,8 @@ use crate::model::tap::Heard;
 use std::collections::VecDeque;
 
 pub(super) const MAX_STALE_US: u64 = 1_000_000;
-/// After this time all keys are invalidated in place of those that a barrier waits for. A reply waits a second at most.
+/// How long a barrier waits for the log to name the changed keys. Then the gateway invalidates all keys instead, so
+/// that no reply is held for more than a second.
 pub(super) const MAX_BARRIER_US: u64 = 800_000;
 
 struct Barrier {

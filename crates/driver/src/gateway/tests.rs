@@ -280,7 +280,7 @@ fn all_keys() -> ToMain {
 }
 
 impl Driven {
-    /// A gateway whose question has this interest.
+    /// A ready gateway that has asked its member for the keys or events that `interest` names.
     fn interested(interest: Interest) -> Driven {
         let mut gateway = Driven::ready();
         gateway.interest = interest;

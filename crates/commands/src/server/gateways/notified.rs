@@ -126,7 +126,8 @@ impl Notified {
         }
     }
 
-    /// Ends waits and subscriptions. Called several times a second. `has_left` says whether a client is no subscriber.
+    /// Disconnects subscribers that have waited too long or cannot be served, and forgets those for which `has_left`
+    /// is true. Called several times a second.
     pub fn look(&mut self, view: View, has_left: impl Fn(u64) -> bool) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.release_if_due(view, &mut effects);

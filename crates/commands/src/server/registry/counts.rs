@@ -24,7 +24,7 @@ pub struct Subscription {
 struct Entry {
     /// Never 0.
     count: u64,
-    /// Present for a pattern.
+    /// The compiled pattern, or `None` if the subscription names a channel.
     glob: Option<Glob>,
 }
 

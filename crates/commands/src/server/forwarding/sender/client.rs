@@ -262,7 +262,7 @@ impl<H: Handles> Client<H> {
         Ok(user.filter(|_| begins_burst))
     }
 
-    /// Returns the bookkeeping that go with the reply to the next command.
+    /// Returns the bookkeeping that goes with the reply to the next command.
     fn place_bookkeeping(&mut self, mut bookkeeping: Bookkeeping, verb: Verb) -> Bookkeeping {
         match verb {
             _ if !self.pipeline.transaction.is_queuing() => self.queued = Default::default(),
