@@ -24,14 +24,20 @@ const RESTORED: &str = "HSET hash:5 gone 1 a 2;HPEXPIRE hash:5 1 FIELDS 1 gone;D
     EVAL redis.call('RESTORE','hash:6',0,redis.call('DUMP','hash:5')) 0";
 
 /// Nodes of two entries each. Entries 1, 4 and 5 are pending, and 9 is not read yet.
-const STREAM: &str =
+pub const STREAM: &str =
     "XADD stream:5 1 f v;XADD stream:5 2 f v;XADD stream:5 3 f v;XADD stream:5 4 f v;XADD stream:5 5 f v;\
     XADD stream:5 6 f v;XADD stream:5 7 f v;XADD stream:5 8 f v;XGROUP CREATE stream:5 g 0;\
     XREADGROUP GROUP g c STREAMS stream:5 >;XACK stream:5 g 2 3 6 7 8;XADD stream:5 9 f v";
 
+/// With blocks of five entries, these trims of `STREAM` stop at the end of the first block. With blocks of two they go on.
+const BLOCKS_OF_2: &str = "stream-node-max-entries 2";
+const BLOCKS_OF_5: &str = "stream-node-max-entries 5";
+const EXACT_XTRIM: Case = case("xdelex", STREAM, "XTRIM stream:5 MAXLEN 5 ACKED");
+const EXACT_XADD: Case = case("xdelex", STREAM, "XADD stream:5 MAXLEN = 6 ACKED 10 f v");
+
 const NAMED: &str = "XADD stream:6 IDMP p i * f 1;XADD stream:6 IDMP p j * f 2;XADD stream:6 IDMP p i MAXLEN ~ 9 LIMIT 5 * f 3";
 
-pub const CASES: [Case; 26] = [
+pub const CASES: [Case; 30] = [
     case(
         "sort",
         "",
@@ -76,6 +82,10 @@ pub const CASES: [Case; 26] = [
     case("xdelex", STREAM, "XTRIM stream:5 MINID ~ 9 LIMIT 4 ACKED"),
     case("xdelex", STREAM, "XADD stream:5 MINID ~ 8 ACKED 10 f v"),
     case("xdelex", STREAM, "XTRIM stream:5 MINID ~ 4 DELREF"),
+    Case { settings: [BLOCKS_OF_5, BLOCKS_OF_2], ..EXACT_XTRIM },
+    Case { settings: [BLOCKS_OF_5, BLOCKS_OF_2], ..EXACT_XADD },
+    Case { settings: [BLOCKS_OF_2, BLOCKS_OF_5], ..EXACT_XTRIM },
+    Case { settings: [BLOCKS_OF_2, BLOCKS_OF_5], ..EXACT_XADD },
     // One node has forgotten the name of a message, as it does by its clock.
     Case { settings: ["stream-idmp-maxsize 1", "stream-idmp-maxsize 9"], ..case("xidmprecord", "", NAMED) },
     Case { settings: ["stream-idmp-maxsize 9", "stream-idmp-maxsize 1"], ..case("xidmprecord", "", NAMED) },

@@ -398,6 +398,27 @@ fn ties_patterns_and_short_lives_give_a_late_follower_the_same_result() {
     assert!(coverage.answered.len() * 10 > called.len() * 9, "too many errors: {:?}", coverage.errors);
 }
 
+/// The module runs such an `XADD` in two steps. A server before Redis 8.2 refuses `ACKED`, with or without the module.
+#[test]
+fn exact_trim_of_acknowledged_entries_acts_as_on_a_plain_server() {
+    let _serial = serial(seconds(120));
+    let (cluster, plain) = (Cluster::start_calm(1), Server::start(Setup::plain()));
+    let mut clients = [cluster.connect(0), plain.connect()];
+    let calls = "XTRIM stream:5 MAXLEN 5 ACKED;XADD stream:5 MAXLEN 6 ACKED 10 f v;XADD stream:5 ACKED MAXLEN 99 10 f v;\
+        XADD stream:5 MAXLEN 6 ACKED 3 f v;XADD stream:5 MAXLEN -6 ACKED 10 f v;XADD stream:5 MAXLEN 6 LIMIT 1 ACKED 10 f v;\
+        XADD new MAXLEN 0 ACKED 1 f v;XADD new NOMKSTREAM MAXLEN 0 ACKED 1 f v;XADD text MAXLEN 0 ACKED 1 f v";
+    for (words, call) in commands_of(calls).iter().zip(calls.split(';')) {
+        for form in [Form::Alone, Form::Transaction] {
+            let [ours, theirs] = clients.each_mut().map(|client| {
+                send_all(client, &format!("FLUSHALL;SET text x;{}", cases::STREAM));
+                let reply = form.run(client, words);
+                (reply, ["XRANGE stream:5 - +", "XLEN new", "EXISTS new"].map(|read| client.run(read)))
+            });
+            assert_eq!(ours, theirs, "{form:?}: {call}");
+        }
+    }
+}
+
 /// Their replies depend on chance, on the moment, or on the memory of one process.
 const NOT_COMPARED: [&str; 34] = [
     "lolwut",

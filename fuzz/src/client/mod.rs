@@ -125,7 +125,7 @@ fn results(words: &[&[u8]]) {
     let Some(plan) = Planner::of(None).plan(|at| words.get(at).copied(), true) else { return };
     assert!(may_need_plan(&name));
     let places = match plan {
-        Plan::StoresList(key) | Plan::StoresSortedSet(key) => vec![key],
+        Plan::StoresList(at) | Plan::StoresSortedSet(at) | Plan::TrimsAckedTo(at) => vec![at],
         Plan::ChangesFields { fields, .. } => fields,
         Plan::RemovesMembers | Plan::Trims { .. } => Vec::new(),
     };

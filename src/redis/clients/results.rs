@@ -17,6 +17,8 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
     let replicated = || ctx.call_as(how, name, &command[1..]);
     let unreplicated = || ctx.call_as(How { replicates: false, ..how }, name, &command[1..]);
     let key = command.get(1).map_or(&[][..], |key| key.bytes());
+    let length = || integer(ctx, &[b"XLEN", key]);
+    let adds_entry = name.to_bytes().eq_ignore_ascii_case(b"xadd");
     match plan {
         Plan::StoresList(at) | Plan::StoresSortedSet(at) => {
             let reply = unreplicated()?;
@@ -46,11 +48,29 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             reply
         }
         Plan::Trims { only_acked } => {
-            let length = || integer(ctx, &[b"XLEN", key]);
             let (before, reply, after) = (length(), replicated()?, length());
-            let added = i64::from(name.to_bytes().eq_ignore_ascii_case(b"xadd"));
-            if !reply.is_error() && before > 0 && after < before + added {
+            if !reply.is_error() && before > 0 && after < before + i64::from(adds_entry) {
                 complete_trim(ctx, key, after, only_acked);
+            }
+            Some(reply)
+        }
+        Plan::TrimsAckedTo(at) if adds_entry => {
+            // The entry is added first, with a length that no stream reaches. The server still checks all options.
+            let (mut words, unlimited) = (command.to_vec(), OwnedStr::new(i64::MAX.to_string().as_bytes()));
+            words[at] = &unlimited;
+            let (before, reply) = (length(), ctx.call_as(how, name, &words[1..])?);
+            // An `XADD` that adds no entry, such as a duplicate with `IDMP`, does not trim either.
+            if length() > before
+                && integer(ctx, &[b"XTRIM", key, b"MAXLEN", command[at].bytes(), b"ACKED"]) > 0
+            {
+                complete_trim(ctx, key, length(), true);
+            }
+            Some(reply)
+        }
+        Plan::TrimsAckedTo(_) => {
+            let (before, reply, after) = (length(), unreplicated()?, length());
+            if after < before {
+                complete_trim(ctx, key, after, true);
             }
             Some(reply)
         }

@@ -7,6 +7,7 @@
 //! | `GEORADIUS .. STORE`, `GEOSEARCHSTORE` | the rounding of the machine's sine and cosine |
 //! | `ZRANGESTORE .. BYLEX`, `ZREMRANGEBYLEX` | the random levels of a skip list, if scores differ |
 //! | `XADD`, `XTRIM` with `~` and `ACKED` or `DELREF` | nothing, but the server turns `~` into a bound that trims less |
+//! | `XADD`, `XTRIM` with an exact `MAXLEN` and `ACKED` | the sizes of the stream's blocks, as the trim may stop at the end of a block |
 //! | some commands on fields of hashes | the clock: a leader hides expired fields, which its followers still see |
 //!
 //! `redis/clients/results.rs` reads the results. `node/replication/translator.rs` has the cases that a follower can correct by itself.
@@ -28,6 +29,9 @@ pub enum Plan {
     ChangesFields { fields: Vec<usize>, writes_values: bool },
     /// The command is replicated, and then an `XTRIM` that deletes what a follower has left.
     Trims { only_acked: bool },
+    /// The command deletes acknowledged entries, down to the length in this word. A follower might delete more entries
+    /// than the leader, so the trim is replicated only as an `XTRIM` up to an id.
+    TrimsAckedTo(usize),
 }
 
 /// The commands that read and replicate a kind of result.
@@ -52,7 +56,7 @@ const FIELDS: Needs = Needs {
 const TRIMS: Needs = Needs {
     commands: &["xlen", "xinfo", "xrange", "xpending", "xtrim"],
     witness: "xdelex",
-    purpose: "trimming with ~ and ACKED or DELREF",
+    purpose: "trimming with ACKED or DELREF",
 };
 pub const COPIES: Needs = Needs {
     commands: &["hlen", "dump", "pexpiretime", "restore"],
@@ -67,7 +71,7 @@ impl Plan {
             Plan::StoresList(_) => LISTS,
             Plan::StoresSortedSet(_) | Plan::RemovesMembers => SORTED_SETS,
             Plan::ChangesFields { .. } => FIELDS,
-            Plan::Trims { .. } => TRIMS,
+            Plan::Trims { .. } | Plan::TrimsAckedTo(_) => TRIMS,
         }
     }
 }
@@ -128,11 +132,7 @@ impl Planner {
             b'g' if named("geosearchstore") => Some(Plan::StoresSortedSet(1)),
             b'z' if named("zrangestore") => find(word, 5, "bylex").map(|_| Plan::StoresSortedSet(1)),
             b'z' if named("zremrangebylex") => Some(Plan::RemovesMembers),
-            b'x' if named("xadd") || named("xtrim") => {
-                let StreamOptions { is_approximate, only_acked, deletes_references, .. } =
-                    StreamOptions::of(word);
-                (is_approximate && (only_acked || deletes_references)).then_some(Plan::Trims { only_acked })
-            }
+            b'x' if named("xadd") || named("xtrim") => plan_for_trim(word),
             b'h' if fields_expire => self.plan_for_fields(word, named),
             _ => None,
         }
@@ -171,6 +171,21 @@ impl Planner {
         // A command that skips its only field is not replicated at all.
         (fields.len() > 1).then_some(Plan::ChangesFields { fields, writes_values: false })
     }
+}
+
+fn plan_for_trim<'a>(word: impl Fn(usize) -> Option<&'a [u8]> + Copy) -> Option<Plan> {
+    let StreamOptions { is_approximate, only_acked, deletes_references, max_length, .. } =
+        StreamOptions::of(word);
+    if is_approximate {
+        return (only_acked || deletes_references).then_some(Plan::Trims { only_acked });
+    }
+    max_length.filter(|at| only_acked && word(*at).is_some_and(is_length)).map(Plan::TrimsAckedTo)
+}
+
+/// Whether the server accepts this word as a length: a number without a sign or leading zeros.
+fn is_length(word: &[u8]) -> bool {
+    let number = std::str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok());
+    number.is_some_and(|number| number >= 0 && number.to_string().as_bytes() == word)
 }
 
 /// The position of the first word from `start` on that is the option `name`.
@@ -259,7 +274,13 @@ mod tests {
             ("XTRIM s MAXLEN ~ 5 LIMIT 9 ACKED", Some(Plan::Trims { only_acked: true })),
             ("XADD s DELREF IDMP acked * MINID ~ 5 * f v", Some(Plan::Trims { only_acked: false })),
             ("XADD s MAXLEN ~ 5 * acked delref", None),
-            ("XTRIM s MAXLEN = 5 ACKED", None),
+            ("XTRIM s MAXLEN = 5 ACKED", Some(Plan::TrimsAckedTo(4))),
+            ("XADD s ACKED MAXLEN 0 * f v", Some(Plan::TrimsAckedTo(4))),
+            ("XADD s ACKED MAXLEN -1 * f v", None),
+            ("XADD s ACKED MAXLEN 05 * f v", None),
+            ("XTRIM s ACKED MAXLEN", None),
+            ("XTRIM s MINID 5 ACKED", None),
+            ("XTRIM s MAXLEN 5 DELREF", None),
             ("SET k v", None),
         ] {
             assert_eq!(plan("redis 8.8.0", line), expected, "{line}");

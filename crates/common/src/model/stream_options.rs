@@ -7,6 +7,8 @@ use std::ops::Range;
 pub struct StreamOptions {
     /// The command trims with `~`.
     pub is_approximate: bool,
+    /// The number behind `MAXLEN`.
+    pub max_length: Option<usize>,
     /// `ACKED` (Redis 8.2): entries that a group still needs are not trimmed.
     pub only_acked: bool,
     /// `DELREF` (Redis 8.2): trimmed entries are no longer pending.
@@ -33,7 +35,9 @@ impl StreamOptions {
             let at = options.end;
             options.end += if is(at, "maxlen") || is(at, "minid") {
                 options.is_approximate = is(at + 1, "~");
-                2 + usize::from(options.is_approximate || is(at + 1, "="))
+                let threshold = at + 1 + usize::from(options.is_approximate || is(at + 1, "="));
+                options.max_length = is(at, "maxlen").then_some(threshold);
+                threshold + 1 - at
             } else if is(at, "limit") {
                 options.limits.push(at..at + 2);
                 2
