@@ -136,11 +136,15 @@ fn subscriber_gets_the_same_events_as_on_a_plain_server() {
     );
 }
 
+fn member_without_sharing() -> Cluster {
+    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
+    Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() })
+}
+
 #[test]
 fn gateway_uses_its_own_event_setting_without_sharing_and_events_are_logged_only_for_subscribers() {
     let _serial = serial(seconds(120));
-    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
-    let cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let cluster = member_without_sharing();
     // Without sharing, the gateway does not get the member's timeouts.
     let patient = setup(&cluster.ports()).module_argument(CALM[0]).module_argument("leader-wait-ms=60000");
     let (gateway, mut writer) = (ready(patient), cluster.connect(0));
@@ -167,21 +171,34 @@ fn gateway_uses_its_own_event_setting_without_sharing_and_events_are_logged_only
     );
 }
 
-/// The gateway does not know yet whether the cluster shares its settings, because no login has been confirmed.
+/// The gateway does not know yet whether the cluster shares users and settings, because no login has been confirmed.
 #[test]
-fn first_client_of_a_gateway_sets_the_events_although_settings_are_not_shared() {
+fn first_clients_of_a_gateway_change_its_own_users_and_settings_if_none_are_shared() {
     let _serial = serial(seconds(120));
-    let module_arguments = CALM.iter().chain(&["follower-proxy=yes"]).map(|it| it.to_string()).collect();
-    let mut cluster = Cluster::start_with(&Options { size: 1, module_arguments, ..Options::default() });
+    let mut cluster = member_without_sharing();
     cluster.server(0).pause();
-    let gateway = Server::start(setup(&cluster.ports()).module_argument(CALM[0]));
-    let mut client = gateway.connect();
-    client.send(&["CONFIG", "SET", "notify-keyspace-events", "Eg"]).unwrap();
-    wait_for("the command", PATIENCE, || gateway.log_text().contains("CONFIG SET was sent"));
+    let with_user = setup(&cluster.ports()).server_arguments("--user bob on nopass");
+    let gateway = Server::start(with_user.module_argument(CALM[0]));
+    let lines =
+        ["CONFIG SET notify-keyspace-events Eg", "ACL SETUSER ann on nopass ~* +get", "ACL DELUSER bob eve"];
+    let clients = lines.map(|line| {
+        let (mut client, words) = (gateway.connect(), Vec::from_iter(line.split(' ')));
+        client.send(&words).unwrap();
+        wait_for(line, PATIENCE, || {
+            gateway.log_text().contains(&format!("{} was sent", words[..2].join(" ")))
+        });
+        client
+    });
     cluster.server(0).resume();
-    assert_eq!(client.receive().unwrap().text(), "OK");
+    let [set, added, deleted] = clients.map(|mut client| client.receive().unwrap());
+    assert!(set.is_ok() && added.is_ok() && deleted == Value::Integer(1), "{set}, {added}, {deleted}");
+
+    let (mut client, mut member) = (gateway.connect(), cluster.connect(0));
     let classes = |client: &mut Connection| client.run("CONFIG GET notify-keyspace-events").array()[1].text();
-    assert_eq!([classes(&mut client), classes(&mut cluster.connect(0))], ["gE", ""]);
+    assert_eq!([classes(&mut client), classes(&mut member)], ["gE", ""]);
+    assert_eq!([client.run("ACL GETUSER bob"), member.run("ACL GETUSER ann")], [Value::Nil, Value::Nil]);
+    assert!(member.run(lines[1]).is_ok() && client.run("AUTH ann any").is_ok());
+    assert_eq!(client.run("GET key"), Value::Nil);
 }
 
 #[test]

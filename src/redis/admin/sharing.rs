@@ -11,7 +11,7 @@ use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{group_users, logins, replies, tickets, Admin};
 use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, OwnedStr, Str};
 use crate::server::shared_config::owner::{Owner, Situation};
 use crate::server::shared_config::{
     self, mistakes, opens_channels, spreading, AclScan, Circumstances, Local, Survey,
@@ -266,6 +266,17 @@ impl Sharing {
         }
     }
 
+    /// Runs a command on this server alone, after it was taken for a cluster that turns out to share nothing. The
+    /// caller has checked the client's rights.
+    fn give_back(&self, server: &ThisServer, command: &[&Str]) -> Answer {
+        let words = bytes(command);
+        if shared_config::is_about_users(&words) {
+            self.survey.borrow_mut().note_command(&words, None);
+        }
+        // `self.local` stays unborrowed, so that `settings_changed` notes the change as that of a client.
+        unshared().run_unshared(server, &words)
+    }
+
     fn edit(&self, server: &ThisServer, command: &[&Str]) -> Result<Edit, String> {
         if !command[1].is("load") {
             let is_new = |name: &[u8]| User::named(OwnedStr::new(name)).is_none();
@@ -284,15 +295,6 @@ impl Sharing {
     }
 }
 
-/// Runs a client's `CONFIG SET` on this server alone. The caller has checked the client's rights.
-fn set_locally(ctx: &Ctx, words: &[&[u8]]) -> Answer {
-    match ctx.call_words(How::PLAIN, words) {
-        Some(reply) if reply.is_error() => Answer::Refused(reply.text().trim_start_matches("ERR ").into()),
-        Some(_) => Answer::Ok,
-        None => Answer::Refused(format!("CONFIG SET failed: {}", std::io::Error::last_os_error())),
-    }
-}
-
 /// A client's command, kept until it is answered.
 struct Request {
     client: u64,
@@ -304,10 +306,12 @@ struct Request {
 impl Request {
     /// A group that has just joined waits for the users of the deployment, who may lack the right to this.
     fn begin(self, ctx: &Ctx, state: &'static Admin, ticket: Ticket, until_us: u64) {
-        // A new gateway assumes that the cluster shares its settings, until the first login is confirmed.
-        let words = OwnedStr::borrow_all(&self.words);
-        if words[0].is("config") && state.sharing.owner(state) == Owner::Server {
-            return state.tickets.answer(ticket, set_locally(ctx, &bytes(&words)));
+        // A new gateway assumes that the cluster shares its users and settings, until the first login is confirmed.
+        if state.sharing.owner(state) == Owner::Server {
+            let command = OwnedStr::borrow_all(&self.words);
+            return state
+                .tickets
+                .answer(ticket, state.sharing.give_back(&ThisServer { ctx, state }, &command));
         }
         if !spreading::is_too_early(
             &self.edit,

@@ -4,12 +4,14 @@
 
 use super::{user_names, AclScan};
 use crate::keyspace::Commands;
+use crate::model::bridge::Answer;
 use crate::model::settings::overrides::{self, OVERRIDES};
 use crate::model::settings::{Setting, Settings};
 use crate::model::shared_config::profile::{Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS};
 use crate::model::shared_config::{
     rules, Change, CheckedRights, Edit, Items, Scope, State, Word, SETTINGS, SWITCH,
 };
+use crate::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No server knows this rule. `ACL SETUSER` changes nothing unless all rules are valid, and names the first that is not.
@@ -192,6 +194,24 @@ impl Local {
         }
     }
 
+    /// Runs a client's change of users or settings on this server alone, while that client is blocked.
+    pub fn run_unshared(&self, server: &impl Commands, words: &[&[u8]]) -> Answer {
+        // `ACL LOAD` may free the user of its client, which is safe only within the client's own command.
+        if words[1].eq_ignore_ascii_case(b"load") {
+            let reason = "this server has only now learned that users are not shared: send ACL LOAD again";
+            return Answer::Refused(reason.into());
+        }
+        let mut words = words.to_vec();
+        if words[1].eq_ignore_ascii_case(b"setuser") {
+            words.extend(self.granted.iter().map(|rule| rule.as_bytes()));
+        }
+        match run(server, &words) {
+            Ok(Reply::Integer(deleted)) => Answer::Count(deleted.unsigned_abs()),
+            Ok(_) => Answer::Ok,
+            Err(reason) => Answer::Refused(reason),
+        }
+    }
+
     /// Whether the server would take these items. It is left as it was.
     pub fn check(&self, server: &impl Commands, items: &Items, own: &Settings) -> Result<(), String> {
         for (name, user) in &items.users {
@@ -270,14 +290,14 @@ fn overridden(server: &impl Commands) -> BTreeMap<String, String> {
 }
 
 /// Returns an error without its code.
-fn run(server: &impl Commands, words: &[&[u8]]) -> Result<(), String> {
-    server.call(0, words).map(drop).map_err(|error| error.trim_start_matches("ERR ").into())
+fn run(server: &impl Commands, words: &[&[u8]]) -> Result<Reply, String> {
+    server.call(0, words).map_err(|error| error.trim_start_matches("ERR ").into())
 }
 
 fn set_user(server: &impl Commands, name: &[u8], rules: &[Word], last: &[&str]) -> Result<(), String> {
     let words = [&b"ACL"[..], b"SETUSER", name].into_iter().chain(rules::BASE.map(str::as_bytes));
     let words = words.chain(rules.iter().map(Vec::as_slice)).chain(last.iter().map(|rule| rule.as_bytes()));
-    run(server, &words.collect::<Vec<_>>())
+    run(server, &words.collect::<Vec<_>>()).map(drop)
 }
 
 fn read<'n>(server: &impl Commands, names: impl Iterator<Item = &'n str>) -> BTreeMap<String, String> {
@@ -292,6 +312,6 @@ fn set<'s>(
     words.extend(settings.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]));
     match words.len() {
         2 => Ok(()),
-        _ => run(server, &words),
+        _ => run(server, &words).map(drop),
     }
 }
