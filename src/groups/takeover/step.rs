@@ -5,7 +5,7 @@ use crate::groups::call::{malformed, parse, text, Words};
 use crate::link::client::CallError;
 use crate::server::slots::Map;
 
-/// The command words that precede a step.
+/// The command that carries a [`TakeoverStep`] as its arguments.
 pub const COMMAND: [&str; 2] = ["RAFT.CLUSTER", "TAKEOVER"];
 
 /// Each step is answered by a [`Phase`], or by the error that has ended the node's takeover.

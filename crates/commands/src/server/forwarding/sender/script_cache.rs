@@ -75,7 +75,7 @@ impl Script {
         self.body.as_ref()
     }
 
-    /// The command that settles the script. It needs no ACL permission.
+    /// The command that sends the script to the leader, or fetches it from there. It needs no ACL permission.
     pub fn settling_command(&self) -> Bytes {
         match self.body() {
             Some(body) => encode(&[b"RAFT.FORWARD", b"GIVE", body]),
