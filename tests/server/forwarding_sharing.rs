@@ -1,7 +1,9 @@
 //! Clients of a gateway share batches and connections, and none of them can harm another.
 
 use crate::gateway::{forwarding, ready, setup};
-use cluster::{encode, seconds, serial, wait_for, Cluster, Connection, Options, Server, PATIENCE};
+use cluster::{
+    encode, require, seconds, serial, server_name, wait_for, Cluster, Connection, Options, Server, PATIENCE,
+};
 use redisraft::log::Reader;
 use redisraft::model::errors::STOPPED_LEADER;
 use std::ops::ControlFlow;
@@ -170,6 +172,7 @@ fn output_limit_of_the_leader_closes_only_the_client_that_exceeds_it() {
 #[test]
 fn busy_script_and_client_pause_affect_the_same_commands_as_without_sharing() {
     let _serial = serial(seconds(120));
+    require!(server_name() != "redis-7.0", "CLIENT PAUSE");
     let (cluster, mut gateway) = start(1, "--busy-reply-threshold 20");
     let (mut clients, mut operator) = ([(); 3].map(|()| connect(&gateway)), cluster.connect(0));
     assert!(operator.run("CONFIG SET raft.main-stall-limit 0").is_ok());

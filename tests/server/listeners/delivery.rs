@@ -3,7 +3,8 @@
 use super::{assert_closed, listen};
 use crate::gateway::{ready, setup};
 use cluster::{
-    seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, CALM, PATIENCE,
+    require, seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, CALM,
+    PATIENCE,
 };
 use std::time::Duration;
 
@@ -34,6 +35,10 @@ fn next_message(subscriber: &mut Connection) -> String {
 fn only_a_plain_publish_at_the_leader_is_answered_before_its_commit() {
     let _serial = serial(seconds(180));
     let cluster = start(2, &["leader-wait-ms=60000"]);
+    require!(
+        cluster.field(0, "raft_server_checked") == "yes",
+        "messages that are delivered before their commit"
+    );
     let mut subscriber = listen(cluster.port(1), &["SUBSCRIBE news"]);
     let mut forwarded = listen(cluster.port(1), &["PUBLISH other first"]);
     let mut queued = listen(cluster.port(0), &["MULTI", "PUBLISH news queued"]);
