@@ -2,7 +2,7 @@
 # scripts/try-package.sh [PART ..]: installs the files of scripts/artefacts.sh outside the checkout, and runs a cluster of
 # each through a failover. It needs root. Without a PART, all:
 #   bookworm trixie valkey    the .deb in a clean Debian that systemd boots; the last is trixie with Valkey's units
-#   upgrades                  the .deb over those of 0.2.0 and 0.3.0
+#   upgrades                  the .deb over those of 0.2.0, 0.3.0 and 0.4.0
 #   tarball arm64             the second has .deb and tarball, unpacked and under qemu-user
 #   image compose             the image as a sandbox, and with the compose file
 #   crates git                development builds from the crates, and from the URL of this repository
@@ -59,13 +59,15 @@ boot() {
 
 # released_package COMMIT: as that release has described it, with a development build of its module, and empty programs.
 released_package() {
-    local built="$scratch/$1/target/release"
+    local built="$scratch/$1/target/release" file
     scripts/upgrade.sh --build "$1"
     mkdir -p "$built/generated" "$work/released"
     git archive "$1" | tar -x -C "$scratch/$1"
     install -s "target/released/$1/libredisraft.so" "$built/"
-    cp /bin/true "$built/raftlog-tool"
-    touch "$built"/generated/{raftlog-tool.1.gz,bash,zsh,fish}
+    for file in raftlog-tool redis-raft-sandbox; do cp /bin/true "$built/$file"; done
+    grep -o 'generated/[^"]*' "$scratch/$1/Cargo.toml" | while read -r file; do
+        install -D -m 644 /dev/null "$built/${file/\*/raftlog-tool}"
+    done
     env -u CARGO_TARGET_DIR target/tools/bin/cargo-deb --quiet --manifest-path "$scratch/$1/Cargo.toml" --package redisraft \
         --no-build --no-strip --fast --output "$work/released/"
 }
@@ -106,7 +108,7 @@ try() {
     bookworm | trixie) boot "$1" redis install ;;
     valkey) boot trixie valkey install ;;
     upgrades)
-        for commit in 57a3e76 bbd4133a; do released_package "$commit"; done
+        for commit in 57a3e76 bbd4133a a465030b; do released_package "$commit"; done
         boot trixie redis upgrades
         ;;
     tarball)
