@@ -1,6 +1,6 @@
 //! Pipelined reads after `READONLY` share one confirmation from the leader.
 
-use cluster::{millis, seconds, serial, wait_for, Cluster, Connection, Fault, Options, PATIENCE};
+use cluster::{millis, require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, PATIENCE};
 
 /// Starts a cluster that keeps its leader, however busy the machine is.
 fn steady(options: Options) -> Cluster {
@@ -32,6 +32,7 @@ fn pipeline_needs_few_confirmations_and_sees_its_own_writes() {
     let _serial = serial(seconds(180));
     for io_threads in [1, 2] {
         let mut cluster = steady(Options { size: 2, io_threads: Some(io_threads), ..Options::default() });
+        require!(cluster.field(0, "raft_server_checked") == "yes", "reads that share a confirmation");
         let follower = cluster.follower();
         let mut reader = readonly(&cluster, follower);
         pipeline(&mut reader, &["SET k 0", "SET lasting 1 EX 1000", "HSET h f 2"]);
