@@ -1,7 +1,7 @@
 //! The folders of backups that a release has left: how they are made, and what the code of today finds there.
 
 use super::nodes::{copy, files, Nodes};
-use super::{recordings, SINCE_0_4};
+use super::{recordings, Release};
 use cluster::{seconds, serial, wait_for, PATIENCE};
 use redisraft::backup::{Catalog, Moment};
 use std::fs;
@@ -126,11 +126,11 @@ fn retention_note(directory: &Path) -> Option<String> {
 #[test]
 fn recorded_backups_lead_to_their_last_entry_and_their_notes_are_understood() {
     let _serial = serial(seconds(120));
-    for (recording, protocol) in recordings() {
+    for (recording, release) in recordings() {
         let whole = recording.join("backups");
         let (folder, entries) = (catalog(&whole).folders.remove(0), read_to_end(&whole));
         assert!(folder.verify_all().is_empty() && folder.damaged_files().is_empty() && !entries.is_empty());
-        if protocol < SINCE_0_4 {
+        if release < Release::V0_4 {
             continue;
         }
         assert!(is_merged(&named(&whole, "log-")[0]));

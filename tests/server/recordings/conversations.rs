@@ -5,7 +5,7 @@ use super::forms::{assert_proofs, assert_tags, form, untagged};
 use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
 use super::stored::SLOT;
 use super::tap::{address, peer_address, Call, Message};
-use super::{recordings, RELEASES, SINCE_0_4};
+use super::{recordings, Release, RELEASES};
 use cluster::{require, seconds, serial, wait_for, Server, Setup, PATIENCE};
 use redisraft::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ pub struct Story {
     pub conversations: BTreeMap<&'static str, Vec<Call>>,
     /// What the nodes have computed or logged outside of calls, as lines of text that are the same in each run.
     pub findings: BTreeMap<&'static str, String>,
-    protocol: u32,
+    release: Release,
 }
 
 /// The name of a command, with its step.
@@ -41,16 +41,16 @@ fn kind(call: &Call) -> String {
 }
 
 impl Story {
-    pub fn play(module: Option<PathBuf>, recording: &Path, protocol: u32) -> Story {
-        let nodes = Nodes::recorded(module, recording, protocol);
-        let mut story = Story { nodes, conversations: BTreeMap::new(), findings: BTreeMap::new(), protocol };
+    pub fn play(module: Option<PathBuf>, recording: &Path, release: Release) -> Story {
+        let nodes = Nodes::recorded(module, recording, release);
+        let mut story = Story { nodes, conversations: BTreeMap::new(), findings: BTreeMap::new(), release };
         let handshake = story.nodes.tap.conversation(peer_address(WITNESS), "AUTH-RAFT", "OK");
         story.conversations.insert("handshake", handshake);
         story.finish_move();
         story.join();
         story.forward();
         story.restore();
-        if protocol >= SINCE_0_4 {
+        if release >= Release::V0_4 {
             story.play_since_0_4();
         }
         story.form_by_seeds();
@@ -90,7 +90,7 @@ impl Story {
         self.nodes.tap.hold(" FENCE ");
         self.nodes.calm(TARGET);
         self.nodes.tap.wait_held();
-        if self.protocol >= SINCE_0_4 {
+        if self.release >= Release::V0_4 {
             // This key expires behind the fence, when it is read for the target.
             self.nodes.order(SOURCE, "DEBUG SET-ACTIVE-EXPIRE 0");
             self.nodes.order(SOURCE, "SET {m}brief v PX 1");
@@ -107,7 +107,7 @@ impl Story {
             &[(" FENCE ", ""), ("RAFT.CHANGES", "{m}late"), (" STATES ", ""), (" SYNC ", "")],
         );
         self.nodes.until(SOURCE, "RAFT.SLOTS MOVES", " done");
-        if self.protocol >= SINCE_0_4 {
+        if self.release >= Release::V0_4 {
             self.keep("move", SOURCE, &[(" STATES ", "expired")]);
             self.nodes.order(SOURCE, "DEBUG SET-ACTIVE-EXPIRE 1");
         }
@@ -221,20 +221,20 @@ fn read(recording: &Path, name: &str) -> Vec<Call> {
 #[test]
 fn nodes_and_groups_call_and_answer_as_recorded() {
     let _serial = serial(seconds(240) * RELEASES.len() as u32);
-    assert_calls(recordings().filter(|(_, protocol)| *protocol < SINCE_0_4).collect());
+    assert_calls(recordings().filter(|(_, release)| *release < Release::V0_4).collect());
 }
 
 #[test]
 fn nodes_groups_and_gateways_call_and_answer_as_recorded_since_0_4() {
     let _serial = serial(seconds(240) * RELEASES.len() as u32);
     require!(Server::start(Setup::with_module()).field("raft_server_checked") == "yes", "slices");
-    assert_calls(recordings().filter(|(_, protocol)| *protocol >= SINCE_0_4).collect());
+    assert_calls(recordings().filter(|(_, release)| *release >= Release::V0_4).collect());
 }
 
-fn assert_calls(recordings: Vec<(PathBuf, u32)>) {
+fn assert_calls(recordings: Vec<(PathBuf, Release)>) {
     assert!(!recordings.is_empty());
-    for (recording, protocol) in recordings {
-        let story = Story::play(None, &recording, protocol);
+    for (recording, release) in recordings {
+        let story = Story::play(None, &recording, release);
         let secret = story.secret();
         assert_eq!(fs::read_to_string(recording.join("secret")).unwrap().trim(), super::forms::hex(&secret));
         let name_of = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix("-dialler")?.to_owned());
@@ -243,7 +243,7 @@ fn assert_calls(recordings: Vec<(PathBuf, u32)>) {
             assert_eq!(assert_proofs(&recorded, &secret), assert_proofs(own, &secret), "{name}");
             [&recorded, own].into_iter().for_each(|calls| assert_tags(calls));
             for (number, (recorded, own)) in recorded.iter().zip(own).enumerate() {
-                let (recorded, own) = (form(recorded, protocol), form(own, protocol));
+                let (recorded, own) = (form(recorded, release), form(own, release));
                 assert!(
                     recorded == own,
                     "call {number} of {name} differs\nrecorded: {recorded}\n   today: {own}"

@@ -6,7 +6,7 @@
 use super::nodes::{SOURCE, WITNESS};
 use super::stored::CLUSTER_ID;
 use super::tap::{is_note, Call, Message};
-use super::SINCE_0_4;
+use super::Release;
 use hmac::{Hmac, Mac};
 use redisraft::model::receipts::Tag;
 use redisraft::model::shared_config::Items;
@@ -29,8 +29,8 @@ pub fn untagged(request: &Message) -> Vec<&[u8]> {
     request.words().split_off(tag(request).iter().count())
 }
 
-/// `protocol` is that of the recording with which the call is compared.
-pub fn form(call: &Call, protocol: u32) -> String {
+/// `release` is that of the recording with which the call is compared.
+pub fn form(call: &Call, release: Release) -> String {
     let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
     // Of a tag, only the number of writes is the same in each run.
     let tag = tag(&call.request).map_or(String::new(), |tag| {
@@ -84,7 +84,7 @@ pub fn form(call: &Call, protocol: u32) -> String {
             _ => Some(line),
         }),
         // Since 0.4 the reply has a third word, which 0.3 ignores.
-        [b"RAFT.STEP", _, b"STATES", ..] if protocol < SINCE_0_4 => elements(&mut reply).truncate(2),
+        [b"RAFT.STEP", _, b"STATES", ..] if release < Release::V0_4 => elements(&mut reply).truncate(2),
         [b"RAFT.CHANGES", ..] => {
             elements(&mut request)[1..].iter_mut().for_each(hide_number);
             hide_number(at(&mut reply, 0));

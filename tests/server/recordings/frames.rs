@@ -3,7 +3,7 @@
 
 use super::nodes::{copy, Nodes};
 use super::tap::{address, Message};
-use super::{recordings, SINCE_0_4};
+use super::{recordings, Release};
 use crate::certificates::{settings, Authority};
 use cluster::damage::flip_bit;
 use cluster::{free_port, wait_for, PATIENCE};
@@ -282,11 +282,12 @@ pub fn keys_of_facts(frames: &[u8]) -> BTreeSet<String> {
     keys
 }
 
-pub fn assert_complete(frames: &[u8], protocol: u32) {
+pub fn assert_complete(frames: &[u8], release: Release) {
     let recorded: BTreeSet<u8> = decode_all(frames).iter().map(|frame| frame.encode().kind).collect();
-    let claimed: BTreeSet<u8> = (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, protocol)).collect();
+    let claimed: BTreeSet<u8> =
+        (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, release.protocol())).collect();
     assert_eq!(claimed, recorded, "a new kind needs a new protocol version");
-    if protocol >= SINCE_0_4 {
+    if release >= Release::V0_4 {
         let keys = keys_of_facts(frames);
         assert!(FACTS_SINCE_0_4.iter().all(|key| keys.contains(*key)), "{keys:?}");
     }
@@ -294,7 +295,7 @@ pub fn assert_complete(frames: &[u8], protocol: u32) {
 
 #[test]
 fn frames_of_each_protocol_are_recorded_in_every_kind_and_encode_to_the_same_bytes() {
-    for (recording, protocol) in recordings() {
-        assert_complete(&fs::read(recording.join("frames")).unwrap(), protocol);
+    for (recording, release) in recordings() {
+        assert_complete(&fs::read(recording.join("frames")).unwrap(), release);
     }
 }

@@ -13,20 +13,37 @@ mod tap;
 
 use std::path::{Path, PathBuf};
 
-/// The releases that `recorder.rs` has recorded: the commit of each, and its version of the peer protocol.
-const RELEASES: &[(&str, u32)] = &[
-    ("bbd4133a", 3), // 0.3.0
-    ("fc8e4cf0", 4), // 0.4.0
+/// The releases that `recorder.rs` has recorded, each with its commit.
+const RELEASES: &[(&str, Release)] = &[
+    ("bbd4133a", Release::V0_3), // 0.3.0
+    ("fc8e4cf0", Release::V0_4), // 0.4.0
 ];
 
-/// The protocol of release 0.4. Earlier recordings lack what that release has added, on the wire and on disk.
-const SINCE_0_4: u32 = 4;
-
-fn recording(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(release)
+/// A recording lacks what later releases have added, on the wire and on disk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Release {
+    V0_3,
+    V0_4,
 }
 
-/// The directory of each recording, with its protocol.
-fn recordings() -> impl Iterator<Item = (PathBuf, u32)> {
-    RELEASES.iter().map(|(commit, protocol)| (recording(commit), *protocol))
+impl Release {
+    /// The release that the recorder's stories cover.
+    const NEWEST: Release = Release::V0_4;
+
+    /// Its version of the peer protocol.
+    fn protocol(self) -> u32 {
+        match self {
+            Release::V0_3 => 3,
+            Release::V0_4 => 4,
+        }
+    }
+}
+
+fn recording(commit: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(commit)
+}
+
+/// The directory of each recording, with its release.
+fn recordings() -> impl Iterator<Item = (PathBuf, Release)> {
+    RELEASES.iter().map(|(commit, release)| (recording(commit), *release))
 }

@@ -1,7 +1,7 @@
 //! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its id and its host.
 
 use super::tap::{address, peer_address, Tap};
-use super::SINCE_0_4;
+use super::Release;
 use cluster::{holds_within, peer_port, wait_for, Client, Server, Setup, Value, PATIENCE};
 use nix::sys::signal::{kill, Signal};
 use nix::unistd::Pid;
@@ -65,9 +65,9 @@ impl Nodes {
     }
 
     /// Starts group `a` from a recording. The log of [`TARGET`] is in place for its start.
-    pub fn recorded(module: Option<PathBuf>, recording: &Path, protocol: u32) -> Nodes {
+    pub fn recorded(module: Option<PathBuf>, recording: &Path, release: Release) -> Nodes {
         let mut nodes = Nodes::new(module);
-        if protocol < SINCE_0_4 {
+        if release < Release::V0_4 {
             nodes.tap.refuse_receipts();
         }
         for (node, name) in LOGS {

@@ -2,7 +2,7 @@
 
 use super::conversations::{self, Story};
 use super::nodes::{copy, files};
-use super::{backups, forms, frames, recording, stored};
+use super::{backups, forms, frames, recording, stored, Release};
 use cluster::{seconds, serial};
 use redisraft::link::PROTOCOL_VERSION;
 use std::collections::BTreeMap;
@@ -25,11 +25,12 @@ fn record() {
         std::process::Command::new(cluster::redis_server()).arg("--version").output().unwrap().stdout;
     let server = String::from_utf8_lossy(&server);
     assert!(server.contains(" v=7.0."), "every server must load the dumps: set REDIS_SERVER to a Redis 7.0");
+    assert_eq!(Release::NEWEST.protocol(), PROTOCOL_VERSION, "extend the stories by the new release");
 
     let scratch = tempfile::tempdir().unwrap();
     let to = scratch.path();
     stored::record(module.clone(), to);
-    let story = Story::play(Some(module.clone()), to, PROTOCOL_VERSION);
+    let story = Story::play(Some(module.clone()), to, Release::NEWEST);
     story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));
     story.findings.iter().for_each(|(name, lines)| fs::write(to.join(name), lines).unwrap());
     fs::write(to.join("secret"), forms::hex(&story.secret()) + "\n").unwrap();
@@ -37,7 +38,7 @@ fn record() {
     drop(story);
     all.extend(frames::record(module.clone()));
     let selected = select(all);
-    frames::assert_complete(&selected, PROTOCOL_VERSION);
+    frames::assert_complete(&selected, Release::NEWEST);
     fs::write(to.join("frames"), selected).unwrap();
     backups::record(module, to);
     assert_anonymous(to);

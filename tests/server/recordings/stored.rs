@@ -2,7 +2,7 @@
 
 use super::nodes::{copy, files, Nodes, GATEWAY, LOGS, SOURCE, TARGET, WITNESS};
 use super::tap::address;
-use super::{recordings, RELEASES, SINCE_0_4};
+use super::{recordings, Release, RELEASES};
 use cluster::{parse_info, seconds, serial, wait_for, Value, PATIENCE};
 use redisraft::model::receipts::Logged;
 use redisraft::model::tap::{Heard, News};
@@ -182,13 +182,13 @@ fn undo(recording: &Path) -> String {
 #[test]
 fn recorded_groups_have_their_data_and_finish_their_move() {
     let _serial = serial(seconds(120) * RELEASES.len() as u32);
-    for (recording, protocol) in recordings() {
-        let mut nodes = Nodes::recorded(None, &recording, protocol);
+    for (recording, release) in recordings() {
+        let mut nodes = Nodes::recorded(None, &recording, release);
         assert_reads(&nodes, SOURCE, &STAYING);
         assert_eq!(nodes.order(SOURCE, "FCALL price 0").integer(), 7);
         assert_eq!(nodes.order(SOURCE, "GET restored").text(), "before");
         [SOURCE, WITNESS].into_iter().for_each(|node| assert_configuration(&nodes, node));
-        if protocol >= SINCE_0_4 {
+        if release >= Release::V0_4 {
             assert_remarks(&nodes, &recording);
         }
 
@@ -211,8 +211,8 @@ fn recorded_groups_have_their_data_and_finish_their_move() {
 #[test]
 fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
     let _serial = serial(seconds(120) * RELEASES.len() as u32);
-    for (recording, protocol) in recordings() {
-        let mut nodes = Nodes::recorded(None, &recording, protocol);
+    for (recording, release) in recordings() {
+        let mut nodes = Nodes::recorded(None, &recording, release);
         nodes.tap.hold(" SCAN ");
         nodes.start(TARGET, "");
         let moves = nodes.order(SOURCE, "RAFT.SLOTS MOVES").text();
