@@ -154,8 +154,12 @@ fn elect_and_remove(nodes: &mut Nodes) {
     administrator.send(&["RAFT.NODE", "REMOVE", "1"]).unwrap();
     nodes.tap.wait_held();
     let (successor, third) = if nodes.server(2).field("raft_role") == "leader" { (2, 7) } else { (7, 2) };
+    // A node whose link has broken counts as up until a redial fails.
+    let failure = format!("cannot reach node {} ", third.min(3));
+    let failures = |nodes: &Nodes| nodes.server(successor).log_text().matches(&failure).count();
+    let before = failures(nodes);
     nodes.kill(third);
-    nodes.until(successor, "RAFT.INFO", "state=disconnected");
+    wait_for("the successor to miss the third node", PATIENCE, || failures(nodes) > before);
     nodes.tap.release();
     assert!(administrator.receive().unwrap().is_error(""));
     wait_sent(nodes, &[kinds::Membership::RemoveRefused as u8]);
