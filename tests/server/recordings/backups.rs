@@ -44,7 +44,7 @@ fn is_merged(file: &Path) -> bool {
     bytes[32 + u64::from_le_bytes(bytes[17..25].try_into().unwrap()) as usize] == MERGED
 }
 
-fn write_and_wait_saved(nodes: &Nodes, line: &str) {
+pub fn write_and_wait_saved(nodes: &Nodes, line: &str) {
     nodes.order(1, line);
     let second = crate::restore::next_second();
     wait_for("the entries to be saved", PATIENCE, || {

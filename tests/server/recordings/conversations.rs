@@ -3,6 +3,7 @@
 
 use super::forms::{assert_proofs, assert_tags, form, untagged};
 use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
+use super::since_0_5::CONVERSATIONS;
 use super::stored::SLOT;
 use super::tap::{address, peer_address, Call, Message};
 use super::{recordings, Release, RELEASES};
@@ -41,9 +42,12 @@ fn kind(call: &Call) -> String {
 }
 
 impl Story {
+    pub fn new(nodes: Nodes, release: Release) -> Story {
+        Story { nodes, conversations: BTreeMap::new(), findings: BTreeMap::new(), release }
+    }
+
     pub fn play(module: Option<PathBuf>, recording: &Path, release: Release) -> Story {
-        let nodes = Nodes::recorded(module, recording, release);
-        let mut story = Story { nodes, conversations: BTreeMap::new(), findings: BTreeMap::new(), release };
+        let mut story = Story::new(Nodes::recorded(module, recording, release), release);
         let handshake = story.nodes.tap.conversation(peer_address(WITNESS), "AUTH-RAFT", "OK");
         story.conversations.insert("handshake", handshake);
         story.finish_move();
@@ -231,6 +235,26 @@ fn nodes_groups_and_gateways_call_and_answer_as_recorded_since_0_4() {
     assert_calls(recordings().filter(|(_, release)| *release >= Release::V0_4).collect());
 }
 
+#[test]
+fn calls_that_0_5_has_added_are_made_and_answered_as_recorded() {
+    let _serial = serial(seconds(240) * RELEASES.len() as u32);
+    for (recording, release) in recordings().filter(|(_, release)| *release >= Release::V0_5) {
+        let story = Story::play_since_0_5(None, release);
+        for name in CONVERSATIONS {
+            assert_same_forms(name, &read(&recording, name), &story.conversations[name], release);
+        }
+    }
+}
+
+fn assert_same_forms(name: &str, recorded: &[Call], own: &[Call], release: Release) {
+    [recorded, own].into_iter().for_each(assert_tags);
+    for (number, (recorded, own)) in recorded.iter().zip(own).enumerate() {
+        let (recorded, own) = (form(recorded, release), form(own, release));
+        assert!(recorded == own, "call {number} of {name} differs\nrecorded: {recorded}\n   today: {own}");
+    }
+    assert_eq!(recorded.len(), own.len(), "{name}");
+}
+
 fn assert_calls(recordings: Vec<(PathBuf, Release)>) {
     assert!(!recordings.is_empty());
     for (recording, release) in recordings {
@@ -238,18 +262,14 @@ fn assert_calls(recordings: Vec<(PathBuf, Release)>) {
         let secret = story.secret();
         assert_eq!(fs::read_to_string(recording.join("secret")).unwrap().trim(), super::forms::hex(&secret));
         let name_of = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix("-dialler")?.to_owned());
-        for name in files(&recording).iter().filter_map(name_of) {
+        for name in
+            files(&recording).iter().filter_map(name_of).filter(|name| !CONVERSATIONS.contains(&&name[..]))
+        {
             let (recorded, own) = (read(&recording, &name), &story.conversations[&name[..]]);
             assert_eq!(assert_proofs(&recorded, &secret), assert_proofs(own, &secret), "{name}");
-            [&recorded, own].into_iter().for_each(|calls| assert_tags(calls));
-            for (number, (recorded, own)) in recorded.iter().zip(own).enumerate() {
-                let (recorded, own) = (form(recorded, release), form(own, release));
-                assert!(
-                    recorded == own,
-                    "call {number} of {name} differs\nrecorded: {recorded}\n   today: {own}"
-                );
-            }
-            assert_eq!(recorded.len(), own.len(), "{name}");
+            // Timing decides this gateway's interest, so the second story compares what 0.5 has added to `RAFT.TAP`.
+            let release = if name == "gateway" { Release::V0_4 } else { release };
+            assert_same_forms(&name, &recorded, own, release);
         }
         for (name, lines) in &story.findings {
             assert_eq!(fs::read_to_string(recording.join(name)).unwrap(), *lines, "{name}");

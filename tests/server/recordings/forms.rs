@@ -9,9 +9,11 @@ use super::tap::{is_note, Call, Message};
 use super::Release;
 use hmac::{Hmac, Mac};
 use redisraft::model::receipts::Tag;
+use redisraft::model::restore_point::{PointName, RestorePoint};
 use redisraft::model::shared_config::Items;
 use redisraft::model::tap::{News, Question};
 use redisraft::resp::Reply;
+use redisraft::server::registry::Request;
 use redisraft::server::slots::Map;
 use std::collections::BTreeSet;
 
@@ -32,11 +34,13 @@ pub fn untagged(request: &Message) -> Vec<&[u8]> {
 /// `release` is that of the recording with which the call is compared.
 pub fn form(call: &Call, release: Release) -> String {
     let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
-    // Of a tag, only the number of writes is the same in each run.
+    // Of a tag, only the number of writes, the mark of sharing and the client's host are the same in each run.
     let tag = tag(&call.request).map_or(String::new(), |tag| {
         elements(&mut request).remove(0);
-        let (numbers, writes) = std::str::from_utf8(&tag[5..]).unwrap().rsplit_once('.').expect("a tag");
-        format!("raft:{}.{writes} ", hide_dotted(numbers))
+        let tag = std::str::from_utf8(&tag[5..]).unwrap();
+        let (tag, client) = tag.split_at(tag.find('@').unwrap_or(tag.len()));
+        let (numbers, writes) = tag.rsplit_once('.').expect("a tag");
+        format!("raft:{}.{writes}{} ", hide_dotted(numbers), client.trim_end_matches(char::is_numeric))
     });
     hide_aside(&mut reply);
     match untagged(&call.request)[..] {
@@ -57,20 +61,38 @@ pub fn form(call: &Call, release: Release) -> String {
         [b"RAFT.NODE", b"STANDING"] => edit_lines(&mut reply, |line| {
             Some(if line.starts_with("process:") { "process:<name>" } else { line })
         }),
-        [b"RAFT.FORWARD", b"PIPELINE" | b"RECEIPTS"] | [b"RAFT.RESTORING", b"HELLO"] => hide_hex(&mut reply),
+        [b"RAFT.FORWARD", b"PIPELINE" | b"RECEIPTS" | b"BATCHES"] | [b"RAFT.RESTORING", b"HELLO"] => {
+            hide_hex(&mut reply)
+        }
+        [b"RAFT.FORWARD", b"raft registry", ref words @ ..] => {
+            assert_eq!(Request::parse(words).expect("a request").encode(), call.request.bytes);
+            match words[0] {
+                b"REPORT" => hide_sender(&mut request),
+                // Later servers have further fields.
+                b"KEYSPACE" => edit_lines(&mut reply, |line| line.split(",avg_ttl").next()),
+                _ => {}
+            }
+        }
         [b"RAFT.FORWARD", b"CLOSE", _, batch] => {
             hide_hex(at(&mut request, 2));
             *bytes(at(&mut request, 3)) = hide_dotted(std::str::from_utf8(batch).unwrap()).into();
         }
         [b"RAFT.FORWARD", b"WATCHED SINCE", ..] => hide_number(at(&mut request, 2)),
+        // The hash of the user's rights, which each server describes in its own way.
+        [b"RAFT.TAP", b"NOTIFY", ..] => hide_number(at(&mut request, 4)),
         [b"RAFT.TAP", ref numbers @ ..] => {
             let again = Question::decode(numbers).expect("a question").encode();
             assert_eq!(&again.each_ref().map(String::as_bytes)[..numbers.len()], numbers);
             // Since 0.5 a question has more than seven numbers, and 0.4 ignores the further ones.
-            elements(&mut request).truncate(1 + 7);
+            elements(&mut request).truncate(1 + if release < Release::V0_5 { 7 } else { 11 });
             // The origin, the entry, the version of the users, and the time to wait.
             [1, 2, 4, 7].into_iter().for_each(|position| hide_number(at(&mut request, position)));
-            list_news(&mut reply);
+            list_news(&mut reply, release);
+            if release >= Release::V0_5 {
+                // The cluster of `since_0_5.rs` has a new secret and a new history in each run.
+                hide_number(at(&mut request, 3));
+                hide_number(at(at(&mut reply, 0), 2));
+            }
         }
         [b"RAFT.FORWARD", _, _, _] => hide_hex(at(&mut request, 3)),
         [b"RAFT.STEP", _, b"WANT", ..] => hide_hex(at(&mut request, 4)),
@@ -79,12 +101,27 @@ pub fn form(call: &Call, release: Release) -> String {
         [b"RAFT.STEP", _, b"FACTS"] => edit_lines(at(&mut reply, 0), |line| match line.split_once(' ') {
             Some(("server", _)) => Some("server <version>"),
             Some(("module", _)) => None,
-            Some(("code" | "setting", _)) => None, // releases up to 0.4 neither send nor read these facts
+            // Releases up to 0.4 neither send nor read these facts.
+            Some(("code" | "setting", _)) if release < Release::V0_5 => None,
+            Some(("setting", setting)) => setting.starts_with("raft.follower-proxy ").then_some(line),
             Some(("keys", command)) => command.starts_with("mset ").then_some(line),
             _ => Some(line),
         }),
         // Since 0.4 the reply has a third word, which 0.3 ignores.
         [b"RAFT.STEP", _, b"STATES", ..] if release < Release::V0_4 => elements(&mut reply).truncate(2),
+        // The term and the last entry.
+        [b"RAFT.STEP", _, b"POINT", b"HOLD" | b"RELEASE", ..] => {
+            elements(&mut reply).iter_mut().for_each(hide_number)
+        }
+        [b"RAFT.STEP", _, b"POINT", b"SAVED", _] => hide_hex(at(&mut request, 4)),
+        [b"RAFT.STEP", _, b"POINT", b"LOG", line] => {
+            let mut point = RestorePoint::decode(line).expect("a restore point");
+            point.name = PointName::new(0, 0);
+            point.parts.iter_mut().for_each(|part| part.index = 0);
+            *bytes(at(&mut request, 4)) = point.encode().into();
+        }
+        // The caller reads only the code of this error.
+        [b"RAFT.GROUP", b"FORM"] => reply = Reply::Error(call.reply.text().split(' ').take(1).collect()),
         [b"RAFT.CHANGES", ..] => {
             elements(&mut request)[1..].iter_mut().for_each(hide_number);
             hide_number(at(&mut reply, 0));
@@ -118,6 +155,10 @@ pub fn form(call: &Call, release: Release) -> String {
         // The second number is the server's memory, and the third that of its machine.
         [b"RAFT.RESTORING", b"FACTS"] => bytes(&mut reply)[8..24].fill(0),
         _ => {}
+    }
+    // The name of a new deployment is random.
+    if matches!(call.request.words()[..], [b"RAFT.STEP", _, b"POINT", ..]) {
+        hide_hex(at(&mut request, 1));
     }
     format!("{tag}{} -> {}", show(&request), show(&reply))
 }
@@ -165,11 +206,11 @@ pub fn hide_dotted(numbers: &str) -> String {
     vec!["x"; numbers.split('.').count()].join(".")
 }
 
-/// A leader's redirection and its note end with the nonce of the connection. The note on a `WATCH` names an entry.
+/// A leader's redirection, cut and note end with the nonce of the connection. The note on a `WATCH` names an entry.
 fn hide_aside(answer: &mut Reply) {
     match answer {
         Reply::Array(both) if both.first().is_some_and(is_note) => hide_aside(&mut both[0]),
-        Reply::Error(text) if text.starts_with("NOTE ") || text.starts_with("MOVED 0 ") => {
+        Reply::Error(text) if ["NOTE ", "MOVED 0 ", "LATER "].iter().any(|it| text.starts_with(it)) => {
             let (head, nonce) = text.rsplit_once(' ').unwrap();
             let names_entry = head.strip_prefix("NOTE ").is_some_and(|word| word.parse::<u64>().is_ok());
             let mut nonce = Reply::Bulk(nonce.into());
@@ -184,20 +225,44 @@ fn hide_aside(answer: &mut Reply) {
     }
 }
 
+/// Keeps the role of a report's sender, and its subscriptions. Timing decides which report has the end of an earlier one.
+fn hide_sender(report: &mut Reply) {
+    // The origin, the port and the number of clients, and then the versions of module and server.
+    [3, 5, 8].into_iter().for_each(|position| hide_number(at(report, position)));
+    [6, 7].into_iter().for_each(|position| bytes(at(report, position)).clear());
+    let counts = elements(report).split_off(9);
+    elements(report)
+        .extend(counts.chunks(3).filter(|it| it[2] != Reply::Bulk(b"0".into())).flatten().cloned());
+}
+
 /// Replaces the answer to `RAFT.TAP` by its lines.
-fn list_news(answer: &mut Reply) {
+fn list_news(answer: &mut Reply, release: Release) {
     let news = bytes(answer);
     let again = News::decode(news).expect("news").encode();
     assert_eq!(again.escape_ascii().to_string(), news.escape_ascii().to_string());
-    // Gateways of release 0.4 skip these two lines, which every answer has since.
-    let is_later = |line: &Message| matches!(line.words()[0], b"SERVER" | b"WRITES");
-    let lines = Message::take_all(news).into_iter().filter(|line| !is_later(line));
+    let lines = Message::take_all(news);
+    let has_event = lines.iter().any(|line| line.words()[0] == b"EVENT");
+    let is_compared = |line: &Message| match line.words()[0] {
+        // Gateways of release 0.4 skip these two lines, which every answer has since.
+        b"SERVER" | b"WRITES" => release >= Release::V0_5,
+        // A busy member leaves it out.
+        b"CURRENT" => false,
+        // The leader may log its classes at any time.
+        b"CLASSES" => has_event,
+        _ => true,
+    };
+    let lines = lines.into_iter().filter(is_compared);
     let lines = lines.map(|Message { mut value, .. }| {
         let hidden: &[usize] = match &bytes(at(&mut value, 0))[..] {
             // Whether the member keeps up, and the next entry.
             b"TAPPED" => &[3, 6],
             b"LEADER" | b"TERM" | b"SPLIT" => &[1],
             b"RECEIPT" => &[1, 2],
+            // The server's version and its modules.
+            b"SERVER" => {
+                [3, 4].into_iter().for_each(|position| bytes(at(&mut value, position)).clear());
+                &[]
+            }
             b"USERS" => return Reply::Status("USERS".into()),
             _ => &[],
         };
@@ -207,7 +272,7 @@ fn list_news(answer: &mut Reply) {
     *answer = Reply::Array(lines.collect());
 }
 
-fn edit_lines(word: &mut Reply, edit: fn(&str) -> Option<&str>) {
+fn edit_lines(word: &mut Reply, edit: impl Fn(&str) -> Option<&str>) {
     let text = String::from_utf8(bytes(word).clone()).expect("text");
     *bytes(word) = text.split('\n').filter_map(edit).collect::<Vec<_>>().join("\n").into();
 }

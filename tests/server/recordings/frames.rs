@@ -18,6 +18,9 @@ use std::path::PathBuf;
 const ARGUMENTS: &str = "share-config=yes log-segment-size=64kb snapshot-req-max-size=1kb";
 const FACTS_SINCE_0_4: [&str; 6] =
     ["obstacle", "idle_priority", "hazard", "certificate", "disk_shortage", "memory_shortage"];
+/// The nodes of `since_0_5.rs` tell these.
+pub const FACTS_SINCE_0_5: [&str; 6] =
+    ["notifications", "gateway", "timing", "backup_points", "backup_copy_time", "backup_copy_failure"];
 
 fn wait_sent(nodes: &Nodes, kinds: &[u8]) {
     for kind in kinds {
@@ -248,7 +251,11 @@ fn tell_troubles(nodes: &mut Nodes) {
     nodes.join(4, 1, &format!("{NO_ROOM} cluster-password= cluster-password-file=password"));
     nodes.order(4, "CONFIG SET maxmemory 1 raft.priority 5");
     fs::remove_file(password).unwrap();
-    for key in FACTS_SINCE_0_4 {
+    wait_told(nodes, &FACTS_SINCE_0_4);
+}
+
+pub fn wait_told(nodes: &Nodes, keys: &[&str]) {
+    for &key in keys {
         let is_told = || nodes.tap.frames().iter().any(|(_, frame)| keys_of_facts(frame).contains(key));
         wait_for(&format!("the fact {key}"), PATIENCE, is_told);
     }
@@ -291,9 +298,9 @@ pub fn assert_complete(frames: &[u8], release: Release) {
     let claimed: BTreeSet<u8> =
         (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, release.protocol())).collect();
     assert_eq!(claimed, recorded, "a new kind needs a new protocol version");
-    if release >= Release::V0_4 {
-        let keys = keys_of_facts(frames);
-        assert!(FACTS_SINCE_0_4.iter().all(|key| keys.contains(*key)), "{keys:?}");
+    let keys = keys_of_facts(frames);
+    for (since, facts) in [(Release::V0_4, FACTS_SINCE_0_4), (Release::V0_5, FACTS_SINCE_0_5)] {
+        assert!(release < since || facts.iter().all(|key| keys.contains(*key)), "{keys:?}");
     }
 }
 

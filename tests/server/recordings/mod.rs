@@ -3,11 +3,13 @@
 
 mod backups;
 mod conversations;
+mod formed;
 mod forms;
 mod frames;
 mod nodes;
 mod recorder;
 mod since_0_4;
+mod since_0_5;
 mod stored;
 mod tap;
 
@@ -24,17 +26,18 @@ const RELEASES: &[(&str, Release)] = &[
 enum Release {
     V0_3,
     V0_4,
+    V0_5,
 }
 
 impl Release {
     /// The release that the recorder's stories cover.
-    const NEWEST: Release = Release::V0_4;
+    const NEWEST: Release = Release::V0_5;
 
     /// Its version of the peer protocol.
     fn protocol(self) -> u32 {
         match self {
             Release::V0_3 => 3,
-            Release::V0_4 => 4,
+            Release::V0_4 | Release::V0_5 => 4,
         }
     }
 }

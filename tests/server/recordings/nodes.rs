@@ -71,7 +71,7 @@ impl Nodes {
             nodes.tap.refuse_receipts();
         }
         for (node, name) in LOGS {
-            copy(&recording.join(name), &nodes.log(node), |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
+            nodes.place_log(node, &recording.join(name));
         }
         nodes.start(WITNESS, "witness=yes");
         nodes.start(SOURCE, "");
@@ -86,6 +86,19 @@ impl Nodes {
 
     pub fn log(&self, node: u8) -> PathBuf {
         self.directory(node).join("raftlog")
+    }
+
+    /// Copies the log of a node that was shut down into a recording.
+    pub fn record_log(&self, node: u8, to: &Path) {
+        fs::remove_file(self.log(node).join("LOCK")).unwrap();
+        copy(&self.log(node), to, |bytes| {
+            bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1))
+        });
+    }
+
+    /// Gives a node a recorded log for its next start.
+    pub fn place_log(&self, node: u8, recorded: &Path) {
+        copy(recorded, &self.log(node), |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
     }
 
     /// Where a node keeps what undoes its last restore.

@@ -2,12 +2,12 @@
 
 use super::conversations::{self, Story};
 use super::nodes::{copy, files};
-use super::{backups, forms, frames, recording, stored, Release};
+use super::{backups, formed, forms, frames, recording, stored, Release};
 use cluster::{seconds, serial};
 use redisraft::link::PROTOCOL_VERSION;
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Of each kind, one frame of each length is kept: the shortest ones, and the longest below the limit. Facts count as
 /// another kind for each set of keys.
@@ -36,6 +36,7 @@ fn record() {
     fs::write(to.join("secret"), forms::hex(&story.secret()) + "\n").unwrap();
     let mut all = story.nodes.tap.frames();
     drop(story);
+    all.extend(record_since_0_5(module.clone(), to));
     all.extend(frames::record(module.clone()));
     let selected = select(all);
     frames::assert_complete(&selected, Release::NEWEST);
@@ -43,6 +44,14 @@ fn record() {
     backups::record(module, to);
     assert_anonymous(to);
     copy(to, &target, |_| {});
+}
+
+/// Returns the frames of that story.
+fn record_since_0_5(module: PathBuf, to: &Path) -> Vec<(u8, Vec<u8>)> {
+    let mut story = Story::play_since_0_5(Some(module), Release::NEWEST);
+    story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));
+    formed::record(&mut story, to);
+    story.nodes.tap.frames()
 }
 
 fn select(all: Vec<(u8, Vec<u8>)>) -> Vec<u8> {

@@ -53,6 +53,7 @@ pub fn record(module: PathBuf, to: &Path) {
     nodes.order(TARGET, &format!("RAFT.GROUP JOIN b {}", address(SOURCE)));
     nodes.until(TARGET, "ACL USERS", "deleted");
     nodes.order(SOURCE, "CONFIG SET maxmemory-samples 7 raft.follower-proxy yes");
+    nodes.order(TARGET, "CONFIG SET raft.follower-proxy yes");
     write(&nodes, "snapshot");
     for node in [SOURCE, WITNESS, TARGET] {
         nodes.until(node, "RAFT.DEBUG COMPACT", "OK");
@@ -78,10 +79,7 @@ pub fn record(module: PathBuf, to: &Path) {
     nodes.order(SOURCE, "CONFIG SET raft.transfer-timeout 100");
     for (node, name) in LOGS.into_iter().rev() {
         nodes.shut_down(node);
-        std::fs::remove_file(nodes.log(node).join("LOCK")).unwrap();
-        copy(&nodes.log(node), &to.join(name), |bytes| {
-            bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1))
-        });
+        nodes.record_log(node, &to.join(name));
     }
 }
 
@@ -113,12 +111,15 @@ fn forward(nodes: &mut Nodes) {
 }
 
 /// Asks as a gateway does: an answer may end before an entry that is still being read, and the next question begins there.
-fn tap_whole_log(nodes: &Nodes, origin: u64) -> (Vec<Heard>, Vec<Logged>) {
+/// The gateway is that of the first receipt in `log`. `further` has the numbers that a question of release 0.4 lacks.
+pub fn tap_whole_log(nodes: &Nodes, log: &str, further: &str) -> (Vec<Heard>, Vec<Logged>) {
+    let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
+    let origin = u64::from_str_radix(origin, 16).unwrap();
     let committed: u64 =
         parse_info(&nodes.order(SOURCE, "INFO raft").text())["raft_commit_index"].parse().unwrap();
     let (mut next, mut heard, mut logged) = (1, Vec::new(), Vec::new());
     wait_for("news of all committed entries", PATIENCE, || {
-        let question = format!("RAFT.TAP {origin} {next} 0 0 2 0 60000000");
+        let question = format!("RAFT.TAP {origin} {next} 0 0 2 0 60000000 {further}");
         let Value::Bulk(answer) = nodes.order(SOURCE, &question) else { panic!("no bulk string") };
         let news = News::decode(&answer).unwrap();
         heard.extend(news.heard);
@@ -133,9 +134,7 @@ fn tap_whole_log(nodes: &Nodes, origin: u64) -> (Vec<Heard>, Vec<Logged>) {
 fn assert_remarks(nodes: &Nodes, recording: &Path) {
     let log = std::fs::read(recording.join("raftlog/0000000001.log")).unwrap();
     let log = String::from_utf8_lossy(&log);
-    let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
-    let origin = u64::from_str_radix(origin, 16).unwrap();
-    let (heard, logged) = tap_whole_log(nodes, origin);
+    let (heard, logged) = tap_whole_log(nodes, &log, "");
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
         Logged::Receipt(it) => (it.is_last, it.begun, it.offset, &it.output[..]),
         other => panic!("{other:?}"),
@@ -175,7 +174,7 @@ fn assert_configuration(nodes: &Nodes, node: u8) {
 }
 
 /// The command that undoes the recorded restore, without its name.
-fn undo(recording: &Path) -> String {
+pub fn undo(recording: &Path) -> String {
     format!("UNDO {}", files(&recording.join("undo"))[0].file_stem().unwrap().display())
 }
 

@@ -4,7 +4,7 @@
 //! node on a recorded directory dials only that test's own sockets. Other tests wait for the addresses meanwhile.
 //!
 //! It can refuse receipts, or name protocol 3, as a node of 0.3 does. The nodes then say what they would say to that release.
-//! It always refuses `RAFT.FORWARD BATCHES`, as each recorded release does.
+//! It refuses `RAFT.FORWARD BATCHES`, as a node of 0.4 does, unless a story allows them.
 
 use cluster::{encode, millis, wait_for, PATIENCE};
 use redisraft::resp::{parse_long_reply, Reply};
@@ -96,6 +96,8 @@ struct Connection {
     to: SocketAddr,
     requests: Vec<Message>,
     replies: Vec<Message>,
+    /// The number of calls before the last [`Tap::forget_calls`].
+    forgotten: usize,
 }
 
 #[derive(Default)]
@@ -109,6 +111,7 @@ struct State {
     /// The held request ends its connection instead of arriving.
     cuts: bool,
     refuses_receipts: bool,
+    allows_batches: bool,
     /// New links to this address agree on protocol 3.
     of_protocol_3: Option<SocketAddr>,
     is_stopped: bool,
@@ -145,8 +148,9 @@ impl Shared {
         let Ok(acceptor) = TcpStream::connect(("127.0.0.1", port)) else { return };
         let mut state = self.lock();
         let number = state.connections.len();
-        state.connections.push(Connection { to, requests: Vec::new(), replies: Vec::new() });
+        state.connections.push(Connection { to, requests: Vec::new(), replies: Vec::new(), forgotten: 0 });
         let (refuses_receipts, is_of_protocol_3) = (state.refuses_receipts, state.of_protocol_3 == Some(to));
+        let refuses_batches = !state.allows_batches;
         drop(state);
         let names_version = |message: &Message, word| is_of_protocol_3 && message.text().starts_with(word);
         thread::scope(|scope| {
@@ -159,7 +163,9 @@ impl Shared {
             });
             pump(&dialler, &acceptor, |request| {
                 let text = request.text();
-                if text == "RAFT.FORWARD BATCHES" || refuses_receipts && text == "RAFT.FORWARD RECEIPTS" {
+                if refuses_batches && text == "RAFT.FORWARD BATCHES"
+                    || refuses_receipts && text == "RAFT.FORWARD RECEIPTS"
+                {
                     return (&dialler).write_all(UNKNOWN_SERVICE).is_ok();
                 }
                 self.lock().connections[number].requests.push(request.clone());
@@ -230,6 +236,15 @@ impl Tap {
         self.shared.lock().refuses_receipts = true;
     }
 
+    pub fn allow_batches(&self) {
+        self.shared.lock().allows_batches = true;
+    }
+
+    /// From now on no search finds the calls that have been made so far.
+    pub fn forget_calls(&self) {
+        self.shared.lock().connections.iter_mut().for_each(|it| it.forgotten = it.requests.len());
+    }
+
     /// From now on the links to this address begin with protocol 3, and no others.
     pub fn limit_to_protocol_3(&self, address: Option<SocketAddr>) {
         self.shared.lock().of_protocol_3 = address;
@@ -269,7 +284,7 @@ impl Tap {
     fn calls(&self, is_wanted: impl Fn(SocketAddr) -> bool) -> Vec<Vec<Call>> {
         let calls = |it: &Connection| {
             let pairs = it.requests.iter().cloned().zip(Message::join_notes(&it.replies));
-            pairs.map(|(request, reply)| Call { request, reply }).collect()
+            pairs.skip(it.forgotten).map(|(request, reply)| Call { request, reply }).collect()
         };
         self.shared.lock().connections.iter().filter(|it| is_wanted(it.to)).map(calls).collect()
     }
@@ -283,7 +298,7 @@ impl Tap {
     pub fn conversation(&self, to: SocketAddr, request: &str, reply: &str) -> Vec<Call> {
         let is_it = |call: &Call| {
             let is_refused =
-                matches!(call.reply.value, Reply::Error(_)) && !["ERR", "MOVED"].contains(&reply);
+                matches!(call.reply.value, Reply::Error(_)) && !["ERR", "MOVED", "LATER"].contains(&reply);
             !is_refused && call.request.text().contains(request) && call.reply.text().contains(reply)
         };
         let mut found = None;

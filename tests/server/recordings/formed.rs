@@ -1,0 +1,137 @@
+//! The directories of the deployment that `since_0_5.rs` has formed: how they are recorded, and what servers of today find
+//! there.
+
+use super::conversations::{Story, JOINER};
+use super::frames::{wait_told, FACTS_SINCE_0_5};
+use super::nodes::{copy, files, Nodes, GATEWAY, SOURCE, TARGET};
+use super::stored::{tap_whole_log, undo, CLUSTER_ID, SLOT};
+use super::tap::address;
+use super::{recordings, Release, RELEASES};
+use cluster::{seconds, serial};
+use redisraft::backup::{Catalog, Moment};
+use redisraft::model::notifications::Classes;
+use redisraft::model::receipts::Logged;
+use redisraft::model::restore_point::RestorePoint;
+use redisraft::model::tap::Heard;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Adds a flush that is taken back, and a last restore point with a write after it.
+pub fn record(story: &mut Story, to: &Path) {
+    let (nodes, to) = (&mut story.nodes, to.join("formed"));
+    let status = nodes.directory(SOURCE).join("backups/copy.status");
+    fs::write(&status, "1700000000 4000000000").unwrap();
+    wait_told(nodes, &FACTS_SINCE_0_5);
+    fs::remove_file(status).unwrap();
+    nodes.kill(GATEWAY);
+    nodes.until(SOURCE, &format!("RAFT.NODE REMOVE {JOINER}"), "OK");
+    nodes.kill(JOINER);
+    // A start may wait for the election timeout that the snapshot has.
+    nodes.order(SOURCE, "CONFIG SET raft.election-timeout 1000");
+    nodes.until(SOURCE, "RAFT.DEBUG COMPACT", "OK");
+
+    let mut client = nodes.server(SOURCE).connect();
+    for line in ["AUTH peer secret", "FLUSHDB", "SET kept last"] {
+        assert!(client.run(line).is_ok(), "{line}");
+    }
+    nodes.order(SOURCE, &nodes.plan_restore(SOURCE, "BEFORE-FLUSH KEEP-LATER"));
+    copy(&nodes.undo(SOURCE), &to.join("undo"), |_| {});
+
+    let point = nodes.until(SOURCE, "RAFT.BACKUP ALL", "OK ").text();
+    fs::write(to.join("point"), format!("{}\n", &point["OK ".len()..])).unwrap();
+    super::backups::write_and_wait_saved(nodes, "SET after-point v");
+    for node in [SOURCE, TARGET] {
+        nodes.shut_down(node);
+        copy(&nodes.directory(node).join("backups"), &to.join("backups"), |_| {});
+    }
+    nodes.record_log(SOURCE, &to.join("raftlog"));
+}
+
+fn deployments() -> impl Iterator<Item = PathBuf> {
+    recordings()
+        .filter(|(_, release)| *release >= Release::V0_5)
+        .map(|(recording, _)| recording.join("formed"))
+}
+
+/// A gateway is told the replies to its shared batches, and the keyspace notifications.
+fn assert_remarks(nodes: &Nodes, log: &str) {
+    // The further numbers ask for the events of the class `$`.
+    let (heard, logged) = tap_whole_log(nodes, log, "1 0 9 0");
+    let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
+        Logged::Receipt(it) => String::from_utf8_lossy(&it.output),
+        other => panic!("{other:?}"),
+    });
+    // A batch has a receipt for each turn in which the leader has read a part of it.
+    assert_eq!(String::from_iter(receipts), ":5\r\n:7\r\n+OK\r\n:1\r\n+OK\r\n");
+    let class = Classes(8);
+    let event = Heard::Notification { class, database: 0, event: b"set".into(), key: b"announced".into() };
+    assert!(heard.contains(&Heard::Classes(class)) && heard.contains(&event), "{heard:?}");
+    let changes = nodes.order(SOURCE, "RAFT.CHANGES 1 COUNT 1000").text();
+    assert!(changes.contains("SET announced v") && !changes.contains("raft receipts"), "{changes}");
+}
+
+#[test]
+fn recorded_remarks_of_0_5_are_understood_and_its_restores_are_undone() {
+    let _serial = serial(seconds(120) * RELEASES.len() as u32);
+    for formed in deployments() {
+        let mut nodes = Nodes::new(None);
+        nodes.place_log(SOURCE, &formed.join("raftlog"));
+        nodes.start(SOURCE, "");
+        copy(&formed.join("undo"), &nodes.undo(SOURCE), |_| {});
+        nodes.calm(SOURCE);
+        let log = fs::read(formed.join("raftlog/0000000001.log")).unwrap();
+        let log = String::from_utf8_lossy(&log);
+        assert_remarks(&nodes, &log);
+
+        let plan = nodes.until(SOURCE, "RAFT.RESTORE BEFORE-FLUSH", "RAFT.RESTORE CONFIRM").text();
+        assert!(plan.contains(r#"sent by: user "peer" at 127.0.0.1:"#), "{plan}");
+
+        let values =
+            || ["kept", "restored", "{m}moved"].map(|key| nodes.order(SOURCE, &format!("GET {key}")).text());
+        assert_eq!(values(), ["last", "before", "v"]);
+        nodes.order(SOURCE, "SET restored today");
+        nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &format!("{} KEEP-LATER", undo(&formed))));
+        assert_eq!(values(), ["last", "today", "(nil)"]);
+
+        // Only its receipt says that the earlier restore has left a slot out.
+        let (head, _) = log.split_once(&format!(" done-without={SLOT}")).expect("a receipt");
+        let id = head.rsplit(' ').next().unwrap();
+        nodes.order(SOURCE, "SET {m}stored today");
+        nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &format!("UNDO {id}")));
+        assert_eq!(values(), ["last", "after", "(nil)"]);
+        assert_eq!(nodes.order(SOURCE, "GET {m}stored").text(), "today");
+    }
+}
+
+/// The note of the point must say the same as the entry that has logged it.
+fn assert_noted_as_logged(backups: &Path, name: &str) {
+    let catalog = Catalog::read(backups, CLUSTER_ID).unwrap();
+    let folder = &catalog.folders[0];
+    let (noted, _) = folder.point(name.parse().unwrap()).unwrap();
+    let last = folder.last_entry().unwrap_or_else(|gap| panic!("{gap}"));
+    let entries = catalog.at(Moment::Entry(last)).unwrap().entries;
+    let logged = Vec::from_iter(entries.flat_map(|entry| RestorePoint::logged_in(&entry.unwrap().payload)));
+    assert!(logged.contains(noted) && noted.parts.len() == files(backups).len(), "{noted:?}: {logged:?}");
+}
+
+#[test]
+fn recorded_restore_point_becomes_a_new_deployment() {
+    let _serial = serial(seconds(120) * RELEASES.len() as u32);
+    for formed in deployments() {
+        let point = fs::read_to_string(formed.join("point")).unwrap();
+        assert_noted_as_logged(&formed.join("backups"), point.trim());
+        let (mut nodes, backups) = (Nodes::new(None), tempfile::tempdir().unwrap());
+        copy(&formed.join("backups"), backups.path(), |_| {});
+        let [a, b] = [5, 6];
+        [a, b].into_iter().for_each(|node| nodes.start(node, "share-config=yes"));
+        let (groups, path) = (format!("a={} b={}", address(a), address(b)), backups.path().display());
+        nodes.until(a, &format!("RAFT.GROUP FORM {groups} FROM {path} POINT {point}"), "a: 16384 slots");
+        for (key, value) in
+            [("kept", "last"), ("restored", "before"), ("{m}moved", "v"), ("after-point", "(nil)")]
+        {
+            assert_eq!(nodes.order(a, &format!("GET {key}")).text(), value, "{key}");
+        }
+        nodes.until(b, "GET {m}moved", &format!("MOVED {SLOT} {}", address(a)));
+        nodes.until(a, "AUTH newcomer newcomer", "OK");
+    }
+}
