@@ -382,7 +382,7 @@ mod tests {
         let identity =
             Identity { cluster_id: "0123456789abcdef0123456789abcdef".into(), node_id: 7, secret: [9; 32] };
         let options = Options { segment_bytes: 64 << 10, ..Options::default() };
-        let log = Log::create(&path, identity, options, Box::new(|| ())).expect("a log");
+        let log = Log::create(&path, identity, options.clone(), Box::new(|| ())).expect("a log");
         let mut world = world(&path);
         world.log = Some(log);
         world.configure(&Arc::new(Settings {
@@ -398,6 +398,10 @@ mod tests {
         world.flush();
         wait_for("the entry is durable", || world.durable().expect("written") == 1);
         assert!(world.log_report().sync_count > 0, "what is acknowledged was synced");
+
+        // The scrubber pauses for ten seconds after an empty log. So the next replacement keeps the entry.
+        world.replace = Box::new(move |_| Ok(Log::open(&path, options.clone(), Box::new(|| ()))?.0));
+        world.replace_log(Position { index: 40, term: 2 }).expect("replaced");
         wait_for("the new log is read in the background", || world.log().stats().scrubbed_bytes > 0);
     }
 }
