@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # scripts/matrix.sh [NAME ..]: runs the server tests on the installed server and on those of scripts/servers.sh, and prints
 # a table. A NAME is one of `scripts/servers.sh --list`, or "installed". TESTS="start gate .." chooses files of tests/server/.
-# The column valkey-unchecked is a Valkey that calls itself newer than any that the module knows, and so gets the careful way.
+# The column valkey-unchecked is a Valkey that calls itself newer than any that the module knows, and so is unchecked.
+# The build is that of scripts/test.sh. TEST_PROFILE=dev uses the unoptimised build of `cargo test` instead.
 set -euo pipefail
 FOR_TESTS=1
+export TEST_PROFILE="${TEST_PROFILE:-checks}"
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 make_room_for_tests
 
@@ -12,9 +14,9 @@ names=("$@")
 scripts/servers.sh >/dev/null # some tests need two versions
 [[ " ${names[*]} " != *" valkey-testing "* ]] || scripts/servers.sh valkey-testing >/dev/null
 mkdir -p target/matrix
-cargo test --workspace --no-run --test server --test tool # the second builds raftlog-tool
+cargo_build_tests --test server --test tool # the second builds raftlog-tool
 scripts/upgrade.sh --build
-listed="$(cargo test --workspace --test server -- --list)"
+listed="$(cargo_test --test server -- --list)"
 
 tests="${TESTS:-$(sed -n 's/::.*: test$//p' <<<"$listed" | sort -u)}"
 tests="${tests//server_/}" # as these files were once named
@@ -37,7 +39,7 @@ for name in "${names[@]}"; do
     fi
     echo "== $name: $("$server" --version | cut -d ' ' -f 1-3)"
     logs+=("target/matrix/$name.log")
-    REDIS_SERVER="$server" cargo test --workspace --test server -- --exact "${selection[@]}" >"${logs[-1]}" 2>&1 || failed=1
+    REDIS_SERVER="$server" cargo_test --test server -- --exact "${selection[@]}" >"${logs[-1]}" 2>&1 || failed=1
     grep -a '^test .*FAILED$' "${logs[-1]}" || true
 done
 

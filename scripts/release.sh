@@ -72,6 +72,8 @@ with_artefacts() {
 run_step() {
     local first
     first="${FIRST_SEED:-$(fresh_number)}"
+    # These steps share the suite's build, whose servers need much less CPU time than unoptimised ones.
+    case "$1" in upgrades | apps | clients | client-suites | monitoring) local -x TEST_PROFILE=checks ;; esac
     case "$1" in
     suite) .ci/run ;;
     long) on redis-8.8 counted long_checks ;;
