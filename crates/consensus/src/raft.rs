@@ -272,6 +272,10 @@ impl Core {
         self.draw_outcome_deadline_us()
     }
 
+    fn is_sole_voter(&self) -> bool {
+        self.is_voter() && self.membership().voters.len() == 1
+    }
+
     /// Paper 5.4.1: a log may lead only if it is not behind ours.
     pub fn is_up_to_date(&self, last: Position) -> bool {
         let ours = self.log.last();
@@ -340,8 +344,8 @@ impl Raft {
             abstains: false,
             hurry: None,
         };
-        let alone = core.is_voter() && core.membership().voters.len() == 1;
-        let deadline_us = if alone { core.promise.until_us } else { core.draw_election_deadline_us() };
+        let deadline_us =
+            if core.is_sole_voter() { core.promise.until_us } else { core.draw_election_deadline_us() };
         let state = State::Follower(Follower::new(None, now_us, deadline_us));
         Raft { reported: (Role::Follower, term, None), core, state }
     }
@@ -550,6 +554,10 @@ impl Raft {
         self.core.settings = Settings { id, seed, ..settings };
         let deadline_us = self.core.draw_election_deadline_us();
         match &mut self.state {
+            // A sole voter has no leader to wait for, so new settings do not delay its election.
+            State::Follower(follower) if self.core.is_sole_voter() => {
+                follower.wait_until(deadline_us.min(follower.election_deadline_us))
+            }
             State::Follower(follower) => follower.wait_until(deadline_us),
             State::PreCandidate(candidate) => candidate.deadline_us = deadline_us,
             State::Candidate(candidate) => candidate.deadline_us = deadline_us,

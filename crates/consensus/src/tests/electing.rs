@@ -413,3 +413,12 @@ fn a_learner_that_blocks_an_election_stands_and_then_resigns() {
     assert!([2, 3].iter().flat_map(|id| sent(&outputs, *id)).any(|message| message.body == Body::TimeoutNow));
     assert_eq!(bench.raft.next_deadline_us(), u64::MAX, "it is a learner again");
 }
+
+#[test]
+fn new_settings_do_not_delay_the_election_of_a_sole_voter() {
+    let mut bench = Bench::new(1, members(&[1], &[]), 1, &[1]);
+    bench.give(Input::Reconfigure {
+        settings: Settings { election_timeout_us: 50 * TIMEOUT_US, ..settings(1) },
+    });
+    assert_eq!(bench.raft.next_deadline_us(), 0);
+}
