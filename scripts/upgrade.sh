@@ -25,6 +25,9 @@ build() {
             sort -zu | xargs -0 cp -a --parents -t "$copy")
     fi
     git archive "$1" | tar -x --touch -C "$home/source"
+    # Only the tests' client uses this crate. Its later versions bring ICU, which changes the features of `syn`, and so
+    # most of the copied dependencies would be built again. Today's Cargo.lock has this version too.
+    cargo update --quiet --manifest-path "$home/source/Cargo.toml" idna_adapter --precise 1.0.0
     # Few tests load this module, so optimising it would take longer than it saves.
     for package in cluster linearizability redisraft{,-consensus,-resp,-storage}; do
         [ "$TEST_PROFILE" != checks ] || unoptimised+=(--config "profile.checks.package.$package.opt-level=0")
