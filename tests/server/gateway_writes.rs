@@ -3,7 +3,8 @@
 use crate::gateway::{forwarding, ready, setup, tapped_follower, wait_health};
 use crate::upgrade::released_module;
 use cluster::{
-    seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, CALM, PATIENCE,
+    fetched_server, require, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
+    CALM, PATIENCE,
 };
 use redisraft::restore::stage::{seal, SEAL_KEY};
 use std::collections::BTreeSet;
@@ -16,6 +17,10 @@ fn small_cluster() -> (Cluster, Server) {
     let cluster = forwarding(Options { size: 1, module_arguments, ..Options::default() });
     let gateway = ready(setup(&cluster.ports()));
     (cluster, gateway)
+}
+
+fn is_checked(cluster: &Cluster) -> bool {
+    cluster.field(0, "raft_server_checked") == "yes"
 }
 
 fn tracking(server: &Server, options: &str) -> Connection {
@@ -76,6 +81,7 @@ fn invalidations_at(server: &Server, mode: &str) -> Vec<BTreeSet<String>> {
 fn cache_is_told_of_the_same_keys_as_on_a_plain_server() {
     let _serial = serial(seconds(180));
     let ((cluster, gateway), plain) = (small_cluster(), Server::start(Setup::plain()));
+    require!(is_checked(&cluster), "a gateway that tracks the keys of reads");
     for mode in ["OPTIN", "", "OPTOUT", "BCAST PREFIX a PREFIX b"] {
         let there = invalidations_at(&plain, mode);
         assert!(there.iter().any(|seen| seen.contains("invalidate a")), "{mode}: {there:?}");
@@ -240,7 +246,7 @@ fn caches_and_subscribers_survive_the_failure_of_any_member() {
     let mut cluster = forwarding(Options { server_arguments, ..Options::default() });
     let gateway = ready(setup(&[cluster.port(0)]));
     let mut subscriber = subscribed(&gateway, "SUBSCRIBE __keyevent@0__:del");
-    let mut cache = tracking(&gateway, "");
+    let mut cache = tracking(&gateway, if is_checked(&cluster) { "" } else { "BCAST" });
     for step in ["hand-over", "paused", "tapped-killed", "leader-killed"] {
         let (tapped, leader) = (tapped_follower(&mut cluster, &gateway), cluster.serving_leader());
         assert!(cluster.client().repeat(&["SET", step, "old"]).is_ok());
@@ -263,6 +269,21 @@ fn caches_and_subscribers_survive_the_failure_of_any_member() {
         }
         wait_health(cluster.server_at(tapped), "ready");
     }
+}
+
+#[test]
+fn gateway_on_an_unchecked_server_invalidates_each_key_right_after_its_read() {
+    let _serial = serial(seconds(120));
+    let (server, module_arguments) =
+        (Some(fetched_server("valkey-unchecked")), CALM.map(String::from).into());
+    let cluster =
+        forwarding(Options { size: 1, module_arguments, server: server.clone(), ..Options::default() });
+    let gateway = ready(Setup { server, ..setup(&cluster.ports()) });
+    assert!(gateway.connect().run("SET key value").is_ok());
+    let mut cache = tracking(&gateway, "");
+    cache.send(&["GET", "key"]).unwrap();
+    let received = std::iter::repeat_with(|| cache.receive().unwrap().text()).filter(|it| it != ALL_KEYS);
+    assert_eq!(Vec::from_iter(received.take(2)), ["value", "invalidate key"]);
 }
 
 #[test]
