@@ -72,7 +72,10 @@ fn log_directory(server: &Server) -> PathBuf {
 #[test]
 fn a_master_under_load_is_taken_over_without_a_loss_or_a_second_load() {
     let _serial = serial(seconds(900));
-    let (old, mut cluster) = (source(), Cluster::start_apart(&Options { size: 2, ..Options::default() }));
+    // On a slow machine, the source's stream keeps the new node's server busy for seconds at a time.
+    let module_arguments = vec!["connection-timeout=60000".to_owned()];
+    let options = Options { size: 2, module_arguments, ..Options::default() };
+    let (old, mut cluster) = (source(), Cluster::start_apart(&options));
     let (mut admin, keys, new) = (old.connect(), 1000 * number_of("MEGABYTES", 2), cluster.port(0));
     admin.call(&["CONFIG", "SET", "save", ""]).unwrap();
     let fill = "for i=ARGV[1],ARGV[1]+999 do redis.call('SET','key:'..i,ARGV[2]) end";
