@@ -92,7 +92,7 @@ fn nodes_of_release_0_4_do_not_seem_to_differ() {
     let (former, upgraded) = (cluster.leader(), cluster.follower());
     send_all(&mut cluster.connect(former), "ARSET dense 0 a;ARSET sparse 5000 a;VADD vectors VALUES 2 1 0 a");
     cluster.server(upgraded).terminate();
-    cluster.server(upgraded).upgrade(None, None);
+    cluster.server(upgraded).upgrade(Some(fetched_server("redis-8.8")), None);
     cluster.restart(upgraded);
     cluster.wait_converged();
     let assert_no_difference = |cluster: &Cluster, leader| {
