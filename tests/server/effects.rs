@@ -398,7 +398,8 @@ fn ties_patterns_and_short_lives_give_a_late_follower_the_same_result() {
     assert!(coverage.answered.len() * 10 > called.len() * 9, "too many errors: {:?}", coverage.errors);
 }
 
-/// The module runs such an `XADD` in two steps. A server before Redis 8.2 refuses `ACKED`, with or without the module.
+/// The module splits `XADD .. MAXLEN n ACKED` into an add and a trim. A server before Redis 8.2 refuses `ACKED`, with
+/// or without the module.
 #[test]
 fn exact_trim_of_acknowledged_entries_acts_as_on_a_plain_server() {
     let _serial = serial(seconds(120));

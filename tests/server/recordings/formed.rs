@@ -53,7 +53,7 @@ fn deployments() -> impl Iterator<Item = PathBuf> {
         .map(|(recording, _)| recording.join("formed"))
 }
 
-/// A gateway is told the replies to its shared batches, and the keyspace notifications.
+/// Checks that `RAFT.TAP` finds the replies to shared batches, and the keyspace notifications, in the recorded log.
 fn assert_remarks(nodes: &Nodes, log: &str) {
     // The further numbers ask for the events of the class `$`.
     let (heard, logged) = tap_whole_log(nodes, log, "1 0 9 0");

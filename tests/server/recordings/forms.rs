@@ -225,7 +225,8 @@ fn hide_aside(answer: &mut Reply) {
     }
 }
 
-/// Keeps the role of a report's sender, and its subscriptions. Timing decides which report has the end of an earlier one.
+/// Reduces a report to its sender's role and current subscriptions. Ended subscriptions are dropped, because timing
+/// decides which report lists them.
 fn hide_sender(report: &mut Reply) {
     // The origin, the port and the number of clients, and then the versions of module and server.
     [3, 5, 8].into_iter().for_each(|position| hide_number(at(report, position)));

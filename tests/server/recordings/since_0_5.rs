@@ -121,7 +121,7 @@ impl Story {
         self.keep("location", SOURCE, &[("LOCATION", "")]);
     }
 
-    /// Runs a write at the leader, and returns an entry that has it and no later write.
+    /// Runs a write at the leader. Returns a log index that includes this write, and no later write.
     fn write_up_to(&self, line: &str) -> i64 {
         self.nodes.order(SOURCE, line);
         self.nodes.order(SOURCE, "RAFT.CHANGES").array()[0].integer() - 1

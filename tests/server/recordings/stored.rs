@@ -111,7 +111,7 @@ fn forward(nodes: &mut Nodes) {
 }
 
 /// Asks as a gateway does: an answer may end before an entry that is still being read, and the next question begins there.
-/// The gateway is that of the first receipt in `log`. `further` has the numbers that a question of release 0.4 lacks.
+/// Asks as the gateway that the first receipt in `log` names. `further` has the arguments that 0.5 adds to `RAFT.TAP`.
 pub fn tap_whole_log(nodes: &Nodes, log: &str, further: &str) -> (Vec<Heard>, Vec<Logged>) {
     let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
     let origin = u64::from_str_radix(origin, 16).unwrap();
