@@ -131,6 +131,11 @@ impl Bookkeeping {
         self.details.as_ref()?.suspicion.refusal(term)
     }
 
+    /// See [`Suspicion::is_last_attempt`].
+    pub fn is_last_attempt(&self, term: u64) -> bool {
+        self.details.as_ref().is_some_and(|details| details.suspicion.is_last_attempt(term))
+    }
+
     /// The scripts that the leader must have.
     pub fn named_scripts(&self) -> &[Script] {
         self.details.as_ref().map_or(&[], |details| &details.named)

@@ -122,20 +122,30 @@ impl<H: Handles> Sender<H> {
         }
     }
 
-    /// Ends the connections of terms before `term`, because a leader that has vanished closes none. A connection stays
-    /// open if a begun command has no logged reply, because a live leader may yet send a reply that a module has
-    /// delayed. The usual timeout for former leaders then applies.
+    /// Ends the connections of terms before `term`, because a leader that has vanished closes none. A connection with
+    /// a batch that needs the former leader's answer stays open, and the usual timeout for former leaders applies.
     fn abandon_connections(&self, host: &mut impl Host<H>, term: Term) {
-        let mut lacks_reply = BTreeMap::<u64, bool>::new();
+        let mut stays_open = BTreeMap::<u64, bool>::new();
         for (number, batch) in &self.batches {
             if batch.term < term && self.connections.carries(batch.connection, *number) {
-                *lacks_reply.entry(batch.connection).or_default() |=
-                    batch.receipts.lacks_reply(batch.answered());
+                *stays_open.entry(batch.connection).or_default() |= self.needs_former_leader(batch);
             }
         }
-        for (client, _) in lacks_reply.into_iter().filter(|(_, lacks_reply)| !lacks_reply) {
+        for (client, _) in stays_open.into_iter().filter(|(_, stays_open)| !stays_open) {
             host.carry_out(Effect::TellRaft(ToLinks::Abandon { client }));
         }
+    }
+
+    /// Whether abandoning the batch would fail a command that a live former leader can still save:
+    ///
+    /// * A begun command has no logged reply. The leader may yet send a reply that a module has delayed.
+    /// * A command would be refused after one more lost connection (P16). The log does not tell a hand-over from a
+    ///   failure, but a leader that has handed over answers the command or sends it back.
+    fn needs_former_leader(&self, batch: &Batch) -> bool {
+        let clients = batch.waiting().filter_map(|part| self.clients.get(&part.client));
+        let mut sent = clients.flat_map(|client| client.pipeline.iter().take(client.pipeline.sent()));
+        batch.receipts.lacks_reply(batch.answered())
+            || sent.any(|command| command.bookkeeping.is_last_attempt(batch.term))
     }
 
     /// Resolves each batch in doubt for which the log is final or the wait has timed out. Asks the leader to close the

@@ -46,10 +46,21 @@ impl Suspicion {
     /// The error for the command if it must not be sent in `term`. In the term of the last loss the leader is alive, and
     /// only a connection has broken.
     pub fn refusal(&self, term: Term) -> Option<&'static str> {
-        let most = if self.is_blocking { MAX_LEADERS_WHILE_BLOCKED } else { MAX_LEADERS };
         match self.is_blamed {
             true => Some(STOPPED_LEADER),
-            false => (self.terms >= most && term != self.last_term).then_some(LOST_LEADERS),
+            false => (self.terms >= self.max_leaders() && term != self.last_term).then_some(LOST_LEADERS),
+        }
+    }
+
+    /// Whether losing the connection to the leader of `term` would reach the bound.
+    pub fn is_last_attempt(&self, term: Term) -> bool {
+        term != self.last_term && self.terms + 1 == self.max_leaders()
+    }
+
+    fn max_leaders(&self) -> u8 {
+        match self.is_blocking {
+            true => MAX_LEADERS_WHILE_BLOCKED,
+            false => MAX_LEADERS,
         }
     }
 }

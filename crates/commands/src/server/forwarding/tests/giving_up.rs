@@ -13,6 +13,14 @@ impl Server {
         self.leader = Some(next);
         self.learn(vec![Logged::Term(next)]);
     }
+
+    /// The next term begins before the former leader has said anything. Returns whether its connection is abandoned.
+    fn replace_leader(&mut self) -> bool {
+        let next = self.leader.unwrap() + 1;
+        self.leader = Some(next);
+        self.learn(vec![Logged::Term(next)]);
+        !std::mem::take(&mut self.abandoned).is_empty()
+    }
 }
 
 #[test]
@@ -91,6 +99,29 @@ fn command_is_refused_after_too_many_leaders_die_without_blaming_it() {
             "{line}"
         );
     }
+}
+
+#[test]
+fn a_command_outlives_any_number_of_hand_overs() {
+    for line in ["INCR a", "GET a", "BRPOP a 0"] {
+        let mut server = Server::after(&[line]);
+        for _ in 0..12 {
+            let is_abandoned = server.replace_leader();
+            server.report(if is_abandoned { in_doubt() } else { redirected() });
+            server.pass(WAIT / 10);
+        }
+        assert_eq!((server.sent().len(), server.output().as_str()), (13, ""), "{line}");
+    }
+}
+
+#[test]
+fn a_second_leader_that_vanishes_counts_when_its_connection_times_out() {
+    let mut server = Server::after(&["INCR a"]);
+    for is_abandoned in [true, false] {
+        assert_eq!(server.replace_leader(), is_abandoned);
+        server.report(in_doubt());
+    }
+    assert_eq!((server.sent().len(), server.output()), (2, format!("-{LOST_LEADERS}\r\n")));
 }
 
 #[test]
