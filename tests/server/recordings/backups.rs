@@ -1,4 +1,4 @@
-//! The folders of backups that a release has left: how they are made, and what the code of today finds there.
+//! Records the backup folders of a release, and tests that the current code can read them.
 
 use super::nodes::{copy, files, Nodes};
 use super::{recordings, Release};
@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const ARGUMENTS: &str = "backup-dir=backups";
-/// The last byte in the head of a merged file of entries.
+/// The last byte of the header has this value if a file of entries was merged from several files.
 const MERGED: u8 = 2;
 
 pub fn record(module: PathBuf, to: &Path) {
@@ -16,7 +16,7 @@ pub fn record(module: PathBuf, to: &Path) {
     while !record_cut(module.clone(), &to.join("cut-backups")) {}
 }
 
-/// Founds a cluster of one node, and waits for its first backup. Returns its directory of backups too.
+/// Founds a cluster of one node, and waits for its first backup. Returns the cluster and its backup directory.
 fn found(module: Option<PathBuf>, arguments: &str) -> (Nodes, PathBuf) {
     let mut nodes = Nodes::new(module);
     let directory = nodes.directory(1).join("backups");
@@ -27,7 +27,7 @@ fn found(module: Option<PathBuf>, arguments: &str) -> (Nodes, PathBuf) {
     (nodes, directory)
 }
 
-/// The files with this start of their names in the only folder of `directory`, in order. Partial ones are left out.
+/// The sorted files whose names begin with `start`, in the only folder of `directory`. Skips unfinished `.tmp` files.
 fn named(directory: &Path, start: &str) -> Vec<PathBuf> {
     let mut found = files(&files(directory)[0]);
     found.retain(|file| name(file).starts_with(start) && !name(file).ends_with(".tmp"));
@@ -53,7 +53,8 @@ pub fn write_and_wait_saved(nodes: &Nodes, line: &str) {
     });
 }
 
-/// Three backups or more, a merged file of entries, and files of a node that was shut down and of one that was killed.
+/// Records at least three backups, a merged file of entries, and the files that a node leaves when it is shut down and
+/// when it is killed.
 fn record_whole(module: PathBuf, to: &Path) {
     let arguments = format!("{ARGUMENTS} share-config=yes");
     let (mut nodes, directory) = found(Some(module), &arguments);
@@ -68,7 +69,8 @@ fn record_whole(module: PathBuf, to: &Path) {
     copy(&directory, to, |_| {});
 }
 
-/// A merge takes hundreds of files. A node writes one each second, but ten while it waits for a dump.
+/// Makes the node merge its files of entries, which takes hundreds of files. A stalled dump speeds that up: a node
+/// normally writes one file a second, but ten a second while it waits for a dump.
 fn merge(nodes: &mut Nodes, directory: &Path) {
     let logs = || named(directory, "log-");
     nodes.order(1, "INCR files");
@@ -80,12 +82,14 @@ fn merge(nodes: &mut Nodes, directory: &Path) {
         }
     });
     nodes.shut_down(1);
-    // The node would remove them a quarter of an hour later. It saves again what the merged file lacks.
+    // The node itself would remove the replaced files only after 15 minutes. Removing the other unmerged files is safe,
+    // because the restarted node saves again the entries that the merged file lacks.
     logs().iter().filter(|file| !is_merged(file)).for_each(|file| fs::remove_file(file).unwrap());
 }
 
-/// The newest file of entries loses its end, and the node notes that it had no further entry. Returns `false` if the
-/// time of the idle cluster was logged meanwhile, which makes the note needless.
+/// Cuts the summary off the newest file of entries, and records the `end-` note in which the node confirms that the
+/// file has lost no entry. Returns `false` if the idle cluster has logged the time meanwhile, because that entry starts
+/// a newer file, which makes the note unnecessary.
 fn record_cut(module: PathBuf, to: &Path) -> bool {
     let (mut nodes, directory) = found(Some(module), ARGUMENTS);
     write_and_wait_saved(&nodes, "SET last v");
@@ -94,7 +98,7 @@ fn record_cut(module: PathBuf, to: &Path) -> bool {
     let bytes = fs::read(&cut).unwrap();
     let summary = u64::from_le_bytes(*bytes.last_chunk().unwrap());
     fs::write(&cut, &bytes[..summary as usize]).unwrap();
-    // The node reads the folder anew under another name.
+    // Another spelling of the same path makes the node read the folder again.
     nodes.order(1, "CONFIG SET raft.backup-dir ./backups");
     wait_for("the note of the end", PATIENCE, || newest() != cut || !named(&directory, "end-").is_empty());
     nodes.kill(1);
@@ -105,7 +109,7 @@ fn catalog(directory: &Path) -> Catalog {
     Catalog::read(directory, &Catalog::clusters(directory).unwrap().pop_first().expect("a cluster")).unwrap()
 }
 
-/// Reads the only folder from its oldest backup to its last entry, and returns the payloads as text.
+/// Reads the only folder in `directory`, from the oldest backup to the last entry. Returns the payloads as text.
 fn read_to_end(directory: &Path) -> String {
     let copied = tempfile::tempdir().unwrap();
     copy(directory, copied.path(), |_| {});
@@ -116,7 +120,7 @@ fn read_to_end(directory: &Path) -> String {
     entries.map(|entry| String::from_utf8_lossy(&entry.unwrap().payload).into_owned()).collect()
 }
 
-/// The name of the note of the retention, without the digits of its time.
+/// The file name of the newest retention note, with the digits of its timestamp replaced by zeros.
 fn retention_note(directory: &Path) -> Option<String> {
     let note = named(directory, "retention-").pop()?;
     let time = name(&note).split('-').nth(1)?;
@@ -136,14 +140,16 @@ fn recorded_backups_lead_to_their_last_entry_and_their_notes_are_understood() {
         assert!(is_merged(&named(&whole, "log-")[0]));
         assert!(entries.contains("files") && entries.contains("after-backup:1"));
 
-        // Its head says that the cut file was complete once, so only the note tells that nothing is missing.
+        // The header of the truncated file says that the file was once complete. So only the `end-` note shows that no
+        // entry is missing.
         let cut = tempfile::tempdir().unwrap();
         copy(&recording.join("cut-backups"), cut.path(), |_| {});
         assert!(read_to_end(cut.path()).contains("last"));
         fs::remove_file(&named(cut.path(), "end-")[0]).unwrap();
         assert!(catalog(cut.path()).folders[0].last_entry().is_err());
 
-        // A note of the retention counts only for days, so it is compared with a new one.
+        // A retention note expires after three days, so the effect of the recorded note cannot be tested. Compare its
+        // name with the name of a new note instead.
         let (_nodes, own) = found(None, ARGUMENTS);
         wait_for("the note of the retention", PATIENCE, || retention_note(&own).is_some());
         assert_eq!(retention_note(&whole), retention_note(&own));

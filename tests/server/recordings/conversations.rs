@@ -1,5 +1,6 @@
-//! The calls between nodes and between groups. One story is played on the recorded directories: by the recorder with the
-//! module of the release, and by the test with that of today. Both must put the same bytes on the wire.
+//! The calls between nodes and between groups. The recorder plays a story on the recorded directories with the released
+//! module, and the tests play the same story with the current module. Both runs must send the same bytes, except for
+//! the parts that `forms.rs` masks.
 
 use super::forms::{assert_proofs, assert_tags, form, untagged};
 use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
@@ -26,12 +27,13 @@ pub struct Story {
     release: Release,
 }
 
-/// The name of a command, with its step.
+/// The kind of a call: the name of its command, and its subcommand or step.
 fn kind(call: &Call) -> String {
     let words = untagged(&call.request);
     let step = match words[0] {
         b"RAFT.FORWARD" if words.len() == 1 => b"",
-        // A proof has a user in this place, whose name is in lower case. A pipeline is asked for in place of receipts.
+        // In a proof of the secret, the second word is a lower-case user name, not a subcommand. `PIPELINE` is not a
+        // kind of its own either, because a node sends it in place of `RECEIPTS`.
         b"RAFT.FORWARD" if words[1] != b"PIPELINE" && words[1][0].is_ascii_uppercase() => words[1],
         b"RAFT.NODE" | b"RAFT.RESTORING" => words[1],
         b"RAFT.STEP" => words[2],
@@ -69,25 +71,27 @@ impl Story {
         story
     }
 
-    /// The secret of group `a`, as the joiner has got it.
+    /// The secret of group `a`, taken from the reply to the joiner's `INVITE`.
     pub fn secret(&self) -> Vec<u8> {
         self.nodes.tap.call(address(SOURCE), "INVITE", "").reply.words()[1].to_vec()
     }
 
-    /// Keeps the first call at `node` with each pair of texts in its request and its reply.
+    /// For each pair in `texts`, adds a call to the conversation `name`: the first call at `node` whose request
+    /// contains the first text, and whose reply contains the second text.
     pub fn keep(&mut self, name: &'static str, node: u8, texts: &[(&str, &str)]) {
         let calls = texts.iter().map(|(request, reply)| self.nodes.tap.call(address(node), request, reply));
         self.conversations.entry(name).or_default().extend(calls);
     }
 
-    /// Keeps all calls of a connection, up to the request with this text.
+    /// Adds the calls of one connection at `node` to the conversation `name`, up to and including the call whose
+    /// request contains `request`.
     pub fn keep_connection(&mut self, name: &'static str, node: u8, request: &str) {
         let calls = self.nodes.tap.conversation(address(node), request, "");
         self.conversations.entry(name).or_default().extend(calls);
     }
 
     fn finish_move(&mut self) {
-        // The source asks about its fence before the target can tell.
+        // Hold the target's `HELLO` back, so that the source asks about its fence before the target can report.
         self.nodes.tap.hold("/a HELLO");
         self.nodes.start(TARGET, "");
         self.keep("move", TARGET, &[("AUTH", ""), (" HELLO", ""), (" SYNC ", "")]);
@@ -95,7 +99,7 @@ impl Story {
         self.nodes.calm(TARGET);
         self.nodes.tap.wait_held();
         if self.release >= Release::V0_4 {
-            // This key expires behind the fence, when it is read for the target.
+            // This key expires only during the fence, when the source reads the key for the target.
             self.nodes.order(SOURCE, "DEBUG SET-ACTIVE-EXPIRE 0");
             self.nodes.order(SOURCE, "SET {m}brief v PX 1");
         }
@@ -117,7 +121,7 @@ impl Story {
         }
         self.keep("users", TARGET, &[(" PULL ", "SAME")]);
 
-        // The recorded source forwards, and since 0.5 no move begins between groups that differ in that.
+        // The recorded source has forwarding on. Since 0.5, a move begins only if both groups agree on that setting.
         self.nodes.order(TARGET, "CONFIG SET raft.follower-proxy yes");
         self.nodes.tap.hold(" SCAN ");
         self.nodes.order(SOURCE, "RAFT.SLOTS MOVE 1-2 4-4 TO b");
@@ -133,7 +137,7 @@ impl Story {
             ["STANDING", "GET databases", "MODULE LIST", "GET rdb-version", "FUNCTION DUMP", "RAFT.INFO"];
         self.keep("join", SOURCE, &questions.map(|request| (request, "")));
         self.keep("join", SOURCE, &[("INVITE", "ERR"), ("INVITE", "")]);
-        // These replies describe the server and its machine.
+        // These replies describe the server and its machine, so they are replaced by nil.
         for call in &mut self.conversations.get_mut("join").unwrap()[1..questions.len()] {
             call.reply = Message { bytes: b"$-1\r\n".into(), value: Reply::Nil };
         }
@@ -141,7 +145,7 @@ impl Story {
 
     fn forward(&mut self) {
         self.nodes.until(JOINER, "CONFIG GET raft.sentinel-name", "shop");
-        // A node asks for no receipts until it knows the protocol of each member.
+        // A node asks for receipts only once it knows the protocol version of every member.
         wait_for("the joiner's links", PATIENCE, || {
             !self.nodes.order(JOINER, "RAFT.INFO").text().contains("state=disconnected")
         });
@@ -156,7 +160,7 @@ impl Story {
 
     fn restore(&mut self) {
         let nodes = &self.nodes;
-        // The sweep of the moved keys must be over at the moment that is restored.
+        // The source must have deleted the moved keys before the moment that the restore goes back to.
         nodes.until(SOURCE, "RAFT.DEBUG EXEC EXISTS {m}late", "0");
         nodes.until(SOURCE, "FLUSHALL", "OK");
         nodes.order(SOURCE, "SET own:2 v");
@@ -165,7 +169,7 @@ impl Story {
         let confirmation = nodes.plan_restore(JOINER, "BEFORE-FLUSH");
         assert!(nodes.server(JOINER).connect().run(&confirmation).is_error("ERR nothing was restored"));
         nodes.order(JOINER, &nodes.plan_restore(JOINER, "BEFORE-FLUSH"));
-        // A node whose log is purged asks the others how far back they reach.
+        // A node that has purged its log asks the other nodes how far back they can restore (`REACH`).
         wait_for("the joiner to purge its log", PATIENCE, || {
             nodes.order(SOURCE, &format!("SET filler {}", "x".repeat(70_000)));
             let mut connection = nodes.server(JOINER).connect();
@@ -190,7 +194,8 @@ impl Story {
         self.nodes.order(FOUNDER, &format!("RAFT.GROUP JOIN c {}", address(SOURCE)));
         self.keep("groups", SOURCE, &[(" MAP", ""), ("* FUNCTIONS", ""), (" ADMIT ", "")]);
         self.keep("users", FOUNDER, &[(" PULL ", "OFF")]);
-        // The new group fetches the users from `a`, and only after it was asked itself.
+        // Make the new group fetch the users from `a` rather than `b`, and only after the new group has answered a
+        // `PULL` itself.
         self.nodes.kill(TARGET);
         self.nodes.tap.hold(" a PULL ");
         self.nodes.order(FOUNDER, "CONFIG SET raft.share-config yes");
@@ -267,7 +272,8 @@ fn assert_calls(recordings: Vec<(PathBuf, Release)>) {
         {
             let (recorded, own) = (read(&recording, &name), &story.conversations[&name[..]]);
             assert_eq!(assert_proofs(&recorded, &secret), assert_proofs(own, &secret), "{name}");
-            // Timing decides this gateway's interest, so the second story compares what 0.5 has added to `RAFT.TAP`.
+            // In the first story, timing decides which notifications and keys the gateway asks for. So the fields that
+            // 0.5 has added to `RAFT.TAP` are compared only in the story of `since_0_5.rs`.
             let release = if name == "gateway" { Release::V0_4 } else { release };
             assert_same_forms(&name, &recorded, own, release);
         }

@@ -1,5 +1,5 @@
-//! The directories of the deployment that `since_0_5.rs` has formed: how they are recorded, and what servers of today find
-//! there.
+//! Records the directories of the deployment that `since_0_5.rs` has formed, and tests that the current module can use
+//! them.
 
 use super::conversations::{Story, JOINER};
 use super::frames::{wait_told, FACTS_SINCE_0_5};
@@ -16,7 +16,8 @@ use redisraft::model::tap::Heard;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Adds a flush that is taken back, and a last restore point with a write after it.
+/// Continues the story with a flush, a restore that undoes the flush, a last restore point, and a write after that
+/// point. Then records the directories.
 pub fn record(story: &mut Story, to: &Path) {
     let (nodes, to) = (&mut story.nodes, to.join("formed"));
     let status = nodes.directory(SOURCE).join("backups/copy.status");
@@ -26,7 +27,7 @@ pub fn record(story: &mut Story, to: &Path) {
     nodes.kill(GATEWAY);
     nodes.until(SOURCE, &format!("RAFT.NODE REMOVE {JOINER}"), "OK");
     nodes.kill(JOINER);
-    // A start may wait for the election timeout that the snapshot has.
+    // Shorten the election timeout, because a node that starts from this snapshot may wait for that long.
     nodes.order(SOURCE, "CONFIG SET raft.election-timeout 1000");
     nodes.until(SOURCE, "RAFT.DEBUG COMPACT", "OK");
 
@@ -55,13 +56,14 @@ fn deployments() -> impl Iterator<Item = PathBuf> {
 
 /// Checks that `RAFT.TAP` finds the replies to shared batches, and the keyspace notifications, in the recorded log.
 fn assert_remarks(nodes: &Nodes, log: &str) {
-    // The further numbers ask for the events of the class `$`.
+    // The extra arguments ask for the keyspace events of the class `$`.
     let (heard, logged) = tap_whole_log(nodes, log, "1 0 9 0");
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
         Logged::Receipt(it) => String::from_utf8_lossy(&it.output),
         other => panic!("{other:?}"),
     });
-    // A batch has a receipt for each turn in which the leader has read a part of it.
+    // The receipts are joined, because a batch has a receipt for each turn of the event loop in which the leader has
+    // read a part of the batch.
     assert_eq!(String::from_iter(receipts), ":5\r\n:7\r\n+OK\r\n:1\r\n+OK\r\n");
     let class = Classes(8);
     let event = Heard::Notification { class, database: 0, event: b"set".into(), key: b"announced".into() };
@@ -93,7 +95,7 @@ fn recorded_remarks_of_0_5_are_understood_and_its_restores_are_undone() {
         nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &format!("{} KEEP-LATER", undo(&formed))));
         assert_eq!(values(), ["last", "today", "(nil)"]);
 
-        // Only its receipt says that the earlier restore has left a slot out.
+        // The earlier restore has left a slot out, and only that restore's receipt in the log says so.
         let (head, _) = log.split_once(&format!(" done-without={SLOT}")).expect("a receipt");
         let id = head.rsplit(' ').next().unwrap();
         nodes.order(SOURCE, "SET {m}stored today");
@@ -103,7 +105,7 @@ fn recorded_remarks_of_0_5_are_understood_and_its_restores_are_undone() {
     }
 }
 
-/// The note of the point must say the same as the entry that has logged it.
+/// Checks that the note file of the restore point `name` agrees with the log entry for that point.
 fn assert_noted_as_logged(backups: &Path, name: &str) {
     let catalog = Catalog::read(backups, CLUSTER_ID).unwrap();
     let folder = &catalog.folders[0];

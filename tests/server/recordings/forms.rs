@@ -1,7 +1,8 @@
-//! What two runs of a conversation have in common, and the checks of the rest.
+//! Makes the calls of two runs comparable, and checks the parts that cannot be compared.
 //!
-//! A form has all bytes of a call but those that chance, the clock or the server's version decide. Of those, proofs are
-//! computed again, and maps and users must encode to the bytes that they were decoded from.
+//! The *form* of a call is its request and reply, with the bytes masked that depend on chance, the clock or the
+//! server's version. Some masked parts have checks of their own: proofs of the secret are recomputed, and slot maps and
+//! users must encode to the bytes that they were decoded from.
 
 use super::nodes::{SOURCE, WITNESS};
 use super::stored::CLUSTER_ID;
@@ -21,7 +22,7 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The tag before a forwarded command, if it has one.
+/// The tag that precedes a forwarded command, or `None` if the request has no tag.
 fn tag(request: &Message) -> Option<&[u8]> {
     Some(request.words()[0]).filter(|word| word.starts_with(b"raft:"))
 }
@@ -31,10 +32,11 @@ pub fn untagged(request: &Message) -> Vec<&[u8]> {
     request.words().split_off(tag(request).iter().count())
 }
 
-/// `release` is that of the recording with which the call is compared.
+/// Returns the form of a call. `release` is the release of the recording that is being compared.
 pub fn form(call: &Call, release: Release) -> String {
     let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
-    // Of a tag, only the number of writes, the mark of sharing and the client's host are the same in each run.
+    // Only three parts of a tag are the same in each run: the number of writes, the `+` that marks a shared batch, and
+    // the client's host.
     let tag = tag(&call.request).map_or(String::new(), |tag| {
         elements(&mut request).remove(0);
         let tag = std::str::from_utf8(&tag[5..]).unwrap();
@@ -68,7 +70,7 @@ pub fn form(call: &Call, release: Release) -> String {
             assert_eq!(Request::parse(words).expect("a request").encode(), call.request.bytes);
             match words[0] {
                 b"REPORT" => hide_sender(&mut request),
-                // Later servers have further fields.
+                // Newer servers add fields at the end of the line.
                 b"KEYSPACE" => edit_lines(&mut reply, |line| line.split(",avg_ttl").next()),
                 _ => {}
             }
@@ -78,18 +80,18 @@ pub fn form(call: &Call, release: Release) -> String {
             *bytes(at(&mut request, 3)) = hide_dotted(std::str::from_utf8(batch).unwrap()).into();
         }
         [b"RAFT.FORWARD", b"WATCHED SINCE", ..] => hide_number(at(&mut request, 2)),
-        // The hash of the user's rights, which each server describes in its own way.
+        // Mask the hash of the user's rights, because each server describes rights in its own way.
         [b"RAFT.TAP", b"NOTIFY", ..] => hide_number(at(&mut request, 4)),
         [b"RAFT.TAP", ref numbers @ ..] => {
             let again = Question::decode(numbers).expect("a question").encode();
             assert_eq!(&again.each_ref().map(String::as_bytes)[..numbers.len()], numbers);
-            // Since 0.5 a question has more than seven numbers, and 0.4 ignores the further ones.
+            // Since 0.5 a question has more than seven numbers. Release 0.4 reads only the first seven.
             elements(&mut request).truncate(1 + if release < Release::V0_5 { 7 } else { 11 });
-            // The origin, the entry, the version of the users, and the time to wait.
+            // Mask the origin, the next entry, the version of the users, and the time to wait.
             [1, 2, 4, 7].into_iter().for_each(|position| hide_number(at(&mut request, position)));
             list_news(&mut reply, release);
             if release >= Release::V0_5 {
-                // The cluster of `since_0_5.rs` has a new secret and a new history in each run.
+                // The cluster of `since_0_5.rs` has a new secret and a new history id in each run.
                 hide_number(at(&mut request, 3));
                 hide_number(at(at(&mut reply, 0), 2));
             }
@@ -97,7 +99,7 @@ pub fn form(call: &Call, release: Release) -> String {
         [b"RAFT.FORWARD", _, _, _] => hide_hex(at(&mut request, 3)),
         [b"RAFT.STEP", _, b"WANT", ..] => hide_hex(at(&mut request, 4)),
         [b"RAFT.STEP", _, b"CANCEL", _] => hide_hex(at(&mut request, 3)),
-        // The server decides which modules and commands there are.
+        // The lists of modules and commands depend on the server.
         [b"RAFT.STEP", _, b"FACTS"] => edit_lines(at(&mut reply, 0), |line| match line.split_once(' ') {
             Some(("server", _)) => Some("server <version>"),
             Some(("module", _)) => None,
@@ -109,7 +111,7 @@ pub fn form(call: &Call, release: Release) -> String {
         }),
         // Since 0.4 the reply has a third word, which 0.3 ignores.
         [b"RAFT.STEP", _, b"STATES", ..] if release < Release::V0_4 => elements(&mut reply).truncate(2),
-        // The term and the last entry.
+        // Mask the term and the index of the last entry.
         [b"RAFT.STEP", _, b"POINT", b"HOLD" | b"RELEASE", ..] => {
             elements(&mut reply).iter_mut().for_each(hide_number)
         }
@@ -138,7 +140,7 @@ pub fn form(call: &Call, release: Release) -> String {
             hide_hex(at(&mut request, 2));
             hide_number(at(&mut request, 6));
         }
-        // The dump of a stream has another form in each version of the server, and so another fingerprint.
+        // The dump of a stream differs between server versions, so its fingerprint differs too.
         [b"RAFT.RESTORING", b"COMPARE", _] => {
             let records = Message::take_all(bytes(at(&mut request, 2)));
             let shown = records.into_iter().map(|Message { mut value, .. }| {
@@ -150,9 +152,9 @@ pub fn form(call: &Call, release: Release) -> String {
             let sorted: BTreeSet<String> = shown.collect();
             *bytes(at(&mut request, 2)) = Vec::from_iter(sorted).join(" ").into();
         }
-        // The bytes of the staged dumps.
+        // Mask the size of the staged dumps.
         [b"RAFT.RESTORING", b"COMMIT", ..] => hide_number(at(&mut request, 2)),
-        // The second number is the server's memory, and the third that of its machine.
+        // Mask the second and third numbers: the server's memory and the machine's memory.
         [b"RAFT.RESTORING", b"FACTS"] => bytes(&mut reply)[8..24].fill(0),
         _ => {}
     }
@@ -181,7 +183,7 @@ fn bytes(word: &mut Reply) -> &mut Vec<u8> {
     }
 }
 
-/// Keeps the length, and each byte that is no lower-case hexadecimal digit.
+/// Replaces each lower-case hexadecimal digit by `x`. The length and all other bytes stay.
 fn hide_hex(word: &mut Reply) {
     bytes(word)
         .iter_mut()
@@ -199,14 +201,15 @@ fn hide_number(value: &mut Reply) {
     }
 }
 
-/// Keeps how many hexadecimal numbers there are between the dots.
+/// Replaces each of the dot-separated hexadecimal numbers by one `x`.
 pub fn hide_dotted(numbers: &str) -> String {
     let is_number = |word: &str| u64::from_str_radix(word, 16).is_ok_and(|it| format!("{it:x}") == word);
     assert!(numbers.split('.').all(is_number), "{numbers}");
     vec!["x"; numbers.split('.').count()].join(".")
 }
 
-/// A leader's redirection, cut and note end with the nonce of the connection. The note on a `WATCH` names an entry.
+/// Masks the connection's nonce at the end of a leader's `-MOVED 0`, `-LATER` or `-NOTE`. Also masks the log index in
+/// the note that answers a `WATCH`.
 fn hide_aside(answer: &mut Reply) {
     match answer {
         Reply::Array(both) if both.first().is_some_and(is_note) => hide_aside(&mut both[0]),
@@ -228,7 +231,7 @@ fn hide_aside(answer: &mut Reply) {
 /// Reduces a report to its sender's role and current subscriptions. Ended subscriptions are dropped, because timing
 /// decides which report lists them.
 fn hide_sender(report: &mut Reply) {
-    // The origin, the port and the number of clients, and then the versions of module and server.
+    // Mask the origin, the port and the number of clients, and then the versions of the module and the server.
     [3, 5, 8].into_iter().for_each(|position| hide_number(at(report, position)));
     [6, 7].into_iter().for_each(|position| bytes(at(report, position)).clear());
     let counts = elements(report).split_off(9);
@@ -236,7 +239,7 @@ fn hide_sender(report: &mut Reply) {
         .extend(counts.chunks(3).filter(|it| it[2] != Reply::Bulk(b"0".into())).flatten().cloned());
 }
 
-/// Replaces the answer to `RAFT.TAP` by its lines.
+/// Replaces the answer to `RAFT.TAP` by an array of its lines, without the parts that differ between runs.
 fn list_news(answer: &mut Reply, release: Release) {
     let news = bytes(answer);
     let again = News::decode(news).expect("news").encode();
@@ -244,22 +247,22 @@ fn list_news(answer: &mut Reply, release: Release) {
     let lines = Message::take_all(news);
     let has_event = lines.iter().any(|line| line.words()[0] == b"EVENT");
     let is_compared = |line: &Message| match line.words()[0] {
-        // Gateways of release 0.4 skip these two lines, which every answer has since.
+        // Since 0.5 every answer has these two lines. Gateways of release 0.4 skip them.
         b"SERVER" | b"WRITES" => release >= Release::V0_5,
-        // A busy member leaves it out.
+        // A busy member omits this line.
         b"CURRENT" => false,
-        // The leader may log its classes at any time.
+        // The leader may log its classes of notifications at any time, so compare this line only beside an event.
         b"CLASSES" => has_event,
         _ => true,
     };
     let lines = lines.into_iter().filter(is_compared);
     let lines = lines.map(|Message { mut value, .. }| {
         let hidden: &[usize] = match &bytes(at(&mut value, 0))[..] {
-            // Whether the member keeps up, and the next entry.
+            // Mask whether the member keeps up with its leader, and the index of the next entry.
             b"TAPPED" => &[3, 6],
             b"LEADER" | b"TERM" | b"SPLIT" => &[1],
             b"RECEIPT" => &[1, 2],
-            // The server's version and its modules.
+            // Mask the server's version and its modules.
             b"SERVER" => {
                 [3, 4].into_iter().for_each(|position| bytes(at(&mut value, position)).clear());
                 &[]
@@ -278,8 +281,8 @@ fn edit_lines(word: &mut Reply, edit: impl Fn(&str) -> Option<&str>) {
     *bytes(word) = text.split('\n').filter_map(edit).collect::<Vec<_>>().join("\n").into();
 }
 
-/// Replaces the entries of `RAFT.CHANGES` by their distinct effects. Timing decides how often the map is written, and
-/// whether in a transaction.
+/// Replaces the entries of `RAFT.CHANGES` by their distinct effects, because timing decides how often the slot map is
+/// written, and whether that write is part of a transaction.
 fn list_effects(entries: &mut Reply) {
     let mut effects = Vec::new();
     for entry in elements(entries) {
@@ -315,7 +318,7 @@ fn show_word(word: &[u8]) -> String {
     if word.split_last_chunk().is_some_and(|(dump, sum)| dump.len() > 2 && checksum(dump) == *sum) {
         return "<dump>".into();
     }
-    // Records have the order of the server's hash table.
+    // Sort the records, because they come in the order of the server's hash table.
     let mut rest = word.to_vec();
     let mut records: Vec<_> = Message::take_all(&mut rest).iter().map(|record| show(&record.value)).collect();
     records.sort();
@@ -325,7 +328,8 @@ fn show_word(word: &[u8]) -> String {
     }
 }
 
-/// Each tag must encode to its bytes again. Those of a conversation have one origin, and each another number.
+/// Checks that each tag encodes to the bytes that it was parsed from, and that the tags of a conversation have the same
+/// origin and distinct numbers.
 pub fn assert_tags(calls: &[Call]) {
     let parse = |word| Tag::parse(word).inspect(|tag| assert_eq!(tag.encode(), word)).expect("a tag").name;
     let names: Vec<_> = calls.iter().filter_map(|call| tag(&call.request)).map(parse).collect();
@@ -336,7 +340,8 @@ pub fn assert_tags(calls: &[Call]) {
     );
 }
 
-/// Computes each proof of the secret in a conversation again, without the module's code. Returns their number.
+/// Checks each proof of the secret in a conversation by recomputing the proof without the module's code. Returns the
+/// number of proofs.
 pub fn assert_proofs(calls: &[Call], secret: &[u8]) -> usize {
     let (mut nonce, mut count) = (Vec::new(), 0);
     let mut check = |proof: &[u8], parts: &[&[u8]]| {

@@ -1,5 +1,5 @@
-//! Stories in which the nodes of a cluster send each other frames of every kind. Only the recorder plays them;
-//! the test reads what they have left.
+//! Stories in which the nodes of a cluster send each other frames of every kind. Only the recorder plays these stories.
+//! The test reads the recorded frames.
 
 use super::nodes::{copy, Nodes};
 use super::tap::{address, Message};
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 const ARGUMENTS: &str = "share-config=yes log-segment-size=64kb snapshot-req-max-size=1kb";
 const FACTS_SINCE_0_4: [&str; 6] =
     ["obstacle", "idle_priority", "hazard", "certificate", "disk_shortage", "memory_shortage"];
-/// The nodes of `since_0_5.rs` tell these.
+/// The facts that 0.5 has added. The nodes of the story in `since_0_5.rs` report them.
 pub const FACTS_SINCE_0_5: [&str; 6] =
     ["notifications", "gateway", "timing", "backup_points", "backup_copy_time", "backup_copy_failure"];
 
@@ -29,7 +29,7 @@ fn wait_sent(nodes: &Nodes, kinds: &[u8]) {
     }
 }
 
-/// Waits until these nodes have executed a new write of node 1.
+/// Writes `value` at node 1, and waits until `followers` have executed the write.
 fn write(nodes: &Nodes, value: &str, followers: &[u8]) {
     nodes.order(1, &format!("SET key {value}"));
     followers.iter().for_each(|node| drop(nodes.until(*node, "RAFT.DEBUG EXEC GET key", value)));
@@ -75,7 +75,8 @@ fn administer(nodes: &Nodes) {
     assert_eq!(follower.run("ACL DELUSER ann").integer(), 1);
 }
 
-/// Node 3 has a key too many. It declines slices for as long as its wish for another dataset is held back.
+/// Gives node 3 an extra key, which the comparison in slices finds. Node 3 then asks for a new snapshot (`Renew`), and
+/// declines to read slices (`Unread`) while the proxy holds that request back.
 fn compare_in_slices(nodes: &Nodes) {
     let members = (0..200).map(|number| format!(" m{number}")).collect::<String>();
     for line in ["RPUSH list a b", "XADD stream 5-1 f v", "HSET hash f v", &format!("SADD set{members}")] {
@@ -110,7 +111,7 @@ fn repair(nodes: &mut Nodes) {
     nodes.start(3, ARGUMENTS);
     wait_sent(nodes, &[kinds::Entry::Fetch as u8, kinds::Entry::Fetched as u8]);
 
-    // The node acknowledges an entry, and then gets its older directory back.
+    // Node 3 acknowledges an entry, and then restarts on an older copy of its log, which lacks that entry.
     nodes.kill(2);
     write(nodes, "forgotten", &[3]);
     nodes.start(2, ARGUMENTS);
@@ -129,7 +130,7 @@ fn repair(nodes: &mut Nodes) {
     write(nodes, "repaired", &[2, 3]);
 }
 
-/// Node 3 is copied to host 8, and later moves to host 7.
+/// Starts a copy of node 3 at host 8, and then moves node 3 to host 7.
 fn copy_and_move(nodes: &mut Nodes) {
     nodes.order(1, "CONFIG SET raft.election-timeout 2000");
     nodes.shut_down(3);
@@ -140,7 +141,7 @@ fn copy_and_move(nodes: &mut Nodes) {
     nodes.kill(8);
     nodes.shut_down(3);
     copy(&nodes.log(3), &nodes.log(7), |_| {});
-    // Node 2 relays the address only if it learns of it before its log has it.
+    // Node 2 relays the new address only while its log still has the old address, so hold the log entry back.
     nodes.tap.hold("MEMBER");
     nodes.start(7, &format!("{ARGUMENTS} id=3"));
     wait_sent(nodes, &[kinds::Membership::AddressOf as u8]);
@@ -150,14 +151,14 @@ fn copy_and_move(nodes: &mut Nodes) {
 }
 
 fn elect_and_remove(nodes: &mut Nodes) {
-    // A successor refuses to remove the former leader, because the third node has died meanwhile.
+    // The new leader refuses to remove the former leader, because the third node has died meanwhile.
     nodes.order(1, "CONFIG SET raft.election-timeout 20000");
     nodes.tap.hold(&format!("RAFT {} ", kinds::Membership::RemoveMe as u8));
     let mut administrator = nodes.server(1).connect();
     administrator.send(&["RAFT.NODE", "REMOVE", "1"]).unwrap();
     nodes.tap.wait_held();
     let (successor, third) = if nodes.server(2).field("raft_role") == "leader" { (2, 7) } else { (7, 2) };
-    // A node whose link has broken counts as up until a redial fails.
+    // A node whose link has broken counts as up until an attempt to reconnect fails.
     let failure = format!("cannot reach node {} ", third.min(3));
     let failures = |nodes: &Nodes| nodes.server(successor).log_text().matches(&failure).count();
     let before = failures(nodes);
@@ -178,7 +179,7 @@ fn elect_and_remove(nodes: &mut Nodes) {
     nodes.server(successor).wait_leading();
 }
 
-/// A second cluster, whose nodes have settings of their own and no other module.
+/// Records a second cluster, whose nodes do not share their settings and load no other module.
 fn record_unshared(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
     let mut nodes = Nodes::new(Some(module));
     nodes.start(1, "");
@@ -192,7 +193,8 @@ fn record_unshared(module: PathBuf) -> Vec<(u8, Vec<u8>)> {
     nodes.tap.frames()
 }
 
-/// The leader executes a write that reaches nobody, and is replaced. Returns its successor.
+/// Makes the leader execute a write that reaches no follower, and lets the followers elect a new leader. Returns the
+/// new leader.
 fn depose(nodes: &Nodes, leader: u8, line: &str) -> u8 {
     let (words, others) = (Vec::from_iter(line.split(' ')), || (1..=3).filter(|node| *node != leader));
     nodes.tap.hold(words.last().unwrap());
@@ -216,7 +218,7 @@ fn roll_back(nodes: &Nodes) {
     nodes.order(1, "SET expiring value PXAT 9999999999999");
     let leader = depose(nodes, 1, "MSET key v expiring v absent never-committed");
     nodes.until(1, "INFO raft", "raft_partial_rollbacks:1");
-    // No leader sends so long a value.
+    // This value is too long for a leader to send for a rollback, so the leader refuses the request.
     nodes.order(leader, &format!("SETRANGE long {MAX_STATE_BYTES} v"));
     (1..=3).for_each(|node| drop(nodes.until(node, "RAFT.DEBUG EXEC EXISTS long", "1")));
     let successor = depose(nodes, leader, "APPEND long never-committed");
@@ -234,14 +236,15 @@ fn fork(nodes: &Nodes) {
         nodes.order(3, "RAFT.DEBUG COMPACT ASYNC 1");
         wait_sent(nodes, &[kinds::Fork::Busy as u8]);
     });
-    // A fork is announced if it may come near the node's election timeout.
+    // A node announces a fork only if the fork might take nearly as long as the node's election timeout.
     nodes.order(2, "CONFIG SET raft.request-timeout 4 raft.election-timeout 10");
     nodes.until(2, "BGSAVE", "started");
     nodes.order(2, "CONFIG SET raft.request-timeout 100 raft.election-timeout 20000");
     wait_sent(nodes, &[kinds::Fork::Pause as u8, kinds::Fork::Noted as u8, kinds::Fork::Resumed as u8]);
 }
 
-/// Node 4 gets every trouble that facts can tell of, but for the shortage of memory, which node 5 has.
+/// Causes every problem that the facts in `FACTS_SINCE_0_4` report. Node 5 is short of memory, and node 4 has all the
+/// other problems.
 fn tell_troubles(nodes: &mut Nodes) {
     const NO_ROOM: &str = "election-timeout=20000 log-max-file-size=1000000gb";
     nodes.join(5, 1, &format!("{NO_ROOM} persist=no id=0"));
@@ -261,7 +264,7 @@ pub fn wait_told(nodes: &Nodes, keys: &[&str]) {
     }
 }
 
-/// Decodes the frames in `bytes`. Each must encode to its bytes again.
+/// Decodes the frames in `bytes`, and checks that each frame encodes to the same bytes again.
 pub fn decode_all(bytes: &[u8]) -> Vec<Frame> {
     let (mut input, mut parser) = (bytes::BytesMut::from(bytes), FrameParser::default());
     let (mut frames, mut offset) = (Vec::new(), 0);

@@ -1,5 +1,8 @@
-//! The recordings of whole deployments in `tests/fixtures/released/`: the program that makes them, and the tests that hold
-//! the module of today against them.
+//! The recorder of the deployments in `tests/fixtures/released/`, and the tests that check the current module against
+//! these recordings.
+//!
+//! A *story* is a scripted scenario that runs on real servers. The README beside the recordings explains the other
+//! terms.
 
 mod backups;
 mod conversations;
@@ -22,7 +25,7 @@ const RELEASES: &[(&str, Release)] = &[
     ("29c49bef", Release::V0_5), // 0.5.0
 ];
 
-/// A recording lacks what later releases have added, on the wire and on disk.
+/// The release that made a recording. A recording lacks what later releases have added, on the wire and on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Release {
     V0_3,
@@ -34,7 +37,7 @@ impl Release {
     /// The release that the recorder's stories cover.
     const NEWEST: Release = Release::V0_5;
 
-    /// Its version of the peer protocol.
+    /// The release's version of the peer protocol.
     fn protocol(self) -> u32 {
         match self {
             Release::V0_3 => 3,

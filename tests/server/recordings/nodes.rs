@@ -1,4 +1,5 @@
-//! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its id and its host.
+//! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its default id, and the last
+//! byte of its IP address.
 
 use super::tap::{address, peer_address, Tap};
 use super::Release;
@@ -14,14 +15,15 @@ use tempfile::TempDir;
 pub const SOURCE: u8 = 1;
 pub const WITNESS: u8 = 2;
 pub const TARGET: u8 = 3;
-/// It is started where a story needs one.
+/// The gateway runs only in the parts of a story that need a gateway.
 pub const GATEWAY: u8 = 7;
-/// The names under which their logs are recorded.
+/// The directory that holds each node's log in a recording.
 pub const LOGS: [(u8, &str); 3] = [(SOURCE, "raftlog"), (WITNESS, "witness"), (TARGET, "target")];
 
-/// A recording leaves out the zeros at the end of a segment.
+/// The full size of a log segment. A recording omits a segment's trailing zeros, so `place_log` adds them again.
 const SEGMENT_BYTES: u64 = 1 << 20;
-/// A later argument replaces one of the same name. With the long times a busy machine fails no step.
+/// The default arguments of the module, which `start` lets its caller override by name. The timeouts are long so that
+/// no step fails on a busy machine.
 const ARGUMENTS: &str =
     "log-filename=raftlog log-segment-size=1mb election-timeout=1000 transfer-timeout=20000 \
     disk-stall-limit=0 move-pause=60000 cluster-name=recorded cluster-user=peer cluster-password=secret";
@@ -30,7 +32,7 @@ pub struct Nodes {
     servers: BTreeMap<u8, Server>,
     pub tap: Tap,
     home: TempDir,
-    /// `None` for the module of today.
+    /// The path of a released module, or `None` for the current module.
     module: Option<PathBuf>,
     pub server_arguments: String,
 }
@@ -64,7 +66,7 @@ impl Nodes {
         Nodes { servers: BTreeMap::new(), tap: Tap::open(), home, module, server_arguments }
     }
 
-    /// Starts group `a` from a recording. The log of [`TARGET`] is in place for its start.
+    /// Starts group `a` from a recording. Also puts the log of [`TARGET`] in place, but does not start that node.
     pub fn recorded(module: Option<PathBuf>, recording: &Path, release: Release) -> Nodes {
         let mut nodes = Nodes::new(module);
         if release < Release::V0_4 {
@@ -101,7 +103,7 @@ impl Nodes {
         copy(recorded, &self.log(node), |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
     }
 
-    /// Where a node keeps what undoes its last restore.
+    /// The directory in which a node keeps the files that undo its last restore.
     pub fn undo(&self, node: u8) -> PathBuf {
         self.directory(node).join(format!("raft-undo-{}", self.servers[&node].port()))
     }
@@ -125,7 +127,7 @@ impl Nodes {
         self.servers.insert(node, Server::start(setup));
     }
 
-    /// Starts [`GATEWAY`], and waits until it taps `member`.
+    /// Starts [`GATEWAY`], and waits until the gateway follows `member` with `RAFT.TAP`.
     pub fn start_gateway(&mut self, member: u8) {
         let member = address(member);
         self.start(
@@ -135,7 +137,8 @@ impl Nodes {
         self.until(GATEWAY, "INFO raft", &format!("raft_gateway_member:{member}"));
     }
 
-    /// Runs `meanwhile` while the dump that `command` asks for stands still. The node must have a key.
+    /// Starts a dump with `command`, runs `meanwhile` while the dump is stalled, and then kills the dumping process.
+    /// The node must have a key, because the stall is a delay for each dumped key.
     pub fn while_dumping(&self, node: u8, command: &str, meanwhile: impl FnOnce()) {
         self.order(node, "CONFIG SET rdb-key-save-delay 1000000000");
         let mut administrator = self.server(node).connect();
@@ -161,7 +164,7 @@ impl Nodes {
         self.servers.remove(&node).expect("a running node").terminate();
     }
 
-    /// Another test may get the ports of a server that has ended.
+    /// Stops proxying to a node, because another test may get the ports of a server that has exited.
     fn unroute(&self, node: u8) {
         self.tap.unroute(address(node));
         self.tap.unroute(peer_address(node));
@@ -171,14 +174,14 @@ impl Nodes {
         &self.servers[&node]
     }
 
-    /// Waits until the node leads, and keeps it leading.
+    /// Waits until the node leads, and raises its timeouts so that it stays the leader.
     pub fn calm(&self, node: u8) {
         self.server(node).wait_leading();
         self.until(node, "CONFIG SET raft.election-timeout 20000 raft.leader-wait-ms 60000", "OK");
         self.server(node).wait_leading();
     }
 
-    /// Runs a command that must succeed. It is sent again while the node refuses it for now.
+    /// Runs a command that must succeed. Retries while the node answers with a temporary error.
     #[track_caller]
     pub fn order(&self, node: u8, line: &str) -> Value {
         let mut client = Client::new(vec![self.server(node).port()]);
@@ -189,7 +192,7 @@ impl Nodes {
         reply
     }
 
-    /// Repeats a command until its reply has `part`, and returns that reply.
+    /// Repeats a command until its reply contains `part`, and returns that reply.
     #[track_caller]
     pub fn until(&self, node: u8, line: &str, part: &str) -> Value {
         let (mut reply, words) = (Value::Nil, line.split_whitespace().collect::<Vec<_>>());
@@ -201,7 +204,7 @@ impl Nodes {
         reply
     }
 
-    /// Plans a restore, as soon as that is allowed, and returns the command that confirms it.
+    /// Asks for the plan of a restore until the node gives a plan. Returns the command that confirms the restore.
     pub fn plan_restore(&self, node: u8, moment: &str) -> String {
         let plan = self.until(node, &format!("RAFT.RESTORE {moment}"), "RAFT.RESTORE CONFIRM");
         plan.array().last().unwrap().text()

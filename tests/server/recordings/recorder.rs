@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Of each kind, one frame of each length is kept: the shortest ones, and the longest below the limit. Facts count as
-/// another kind for each set of keys.
+/// The most frames that are kept of each kind: the shortest frames, and the longest frame below `MAX_FRAME_BYTES`. Only
+/// one frame of each length is kept. Frames of facts count as a separate kind for each set of keys.
 const FRAMES_OF_A_KIND: usize = 12;
 const MAX_FRAME_BYTES: usize = 2048;
 
@@ -46,7 +46,7 @@ fn record() {
     copy(to, &target, |_| {});
 }
 
-/// Returns the frames of that story.
+/// Records the story of `since_0_5.rs`, and returns the frames that its nodes have sent.
 fn record_since_0_5(module: PathBuf, to: &Path) -> Vec<(u8, Vec<u8>)> {
     let mut story = Story::play_since_0_5(Some(module), Release::NEWEST);
     story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));

@@ -1,4 +1,5 @@
-//! The part of the [`Story`] that needs release 0.4: slices, the errands of forwarding, and a gateway.
+//! The part of the [`Story`] that needs release 0.4: the comparison in slices, the subcommands of `RAFT.FORWARD`, and a
+//! gateway.
 
 use super::conversations::{Story, JOINER};
 use super::forms::{hex, hide_dotted};
@@ -15,7 +16,7 @@ use redisraft::slices::{decode_items, encode_items, Seen};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-/// A value of each type. All are short, as chance decides the parts of long ones.
+/// A value of each type. The values are short, because a long value is split into parts that differ between runs.
 const COMPARED: [&str; 7] = [
     "SET compared:text v",
     "SET compared:expiring 12 PXAT 9999999999999",
@@ -25,11 +26,11 @@ const COMPARED: [&str; 7] = [
     "HSET compared:hash f v g 1",
     "XADD compared:stream 5-1 f v",
 ];
-/// A write of 8 MiB, after which a leader splits its turn.
+/// A write of 8 MiB, which makes the leader split one turn of its event loop over several log entries.
 const LONG_WRITE: &str = "redis.call('SET', KEYS[1], string.rep(string.rep('x', 8192), 1024))";
 
 impl Story {
-    /// The joiner follows, and has purged its log. In the end the cluster has another secret.
+    /// Expects that the joiner is a follower and has purged its log. Rotates the cluster's secret near the end.
     pub fn play_since_0_4(&mut self) {
         self.compare_in_slices();
         self.settle_scripts();
@@ -39,7 +40,8 @@ impl Story {
         self.find_remarks();
     }
 
-    /// Nodes of two releases take each other's datasets for wrong unless they compute the same digests.
+    /// Collects the digest of each value in `COMPARED`. All releases must compute the same digests, or nodes of
+    /// different releases would report equal datasets as different.
     fn compare_in_slices(&mut self) {
         let nodes = &self.nodes;
         COMPARED.iter().for_each(|line| drop(nodes.order(SOURCE, line)));
@@ -72,7 +74,7 @@ impl Story {
         self.findings.insert("digests", lines.into_iter().collect());
     }
 
-    /// The joiner fetches a script that only the leader has, and gives it to the leader of a later term.
+    /// The joiner fetches a script that only the leader has, and gives the script to the leader of a later term.
     fn settle_scripts(&mut self) {
         let hash = self.nodes.order(SOURCE, "SCRIPT LOAD return(7)").text();
         let call = format!("EVALSHA {hash} 1 own:1");
@@ -85,7 +87,8 @@ impl Story {
         self.keep("receipts", SOURCE, &[("FORWARD FETCH", ""), ("EVALSHA", ""), ("FORWARD GIVE", "")]);
     }
 
-    /// What the joiner needs to send commands again: the closing of a connection, and the notes on `WATCH` and `$`.
+    /// Keeps the calls that let the joiner resend commands after a lost connection: `RAFT.FORWARD CLOSE`, and the
+    /// leader's notes on `WATCH` and on the `$` of `XREAD`.
     fn lose_connections(&mut self) {
         let (nodes, mut client) = (&self.nodes, self.nodes.server(JOINER).connect());
         nodes.tap.cut_at("INCRBY own:count");
@@ -100,13 +103,14 @@ impl Story {
         nodes.tap.wait_seen(address(SOURCE), "NOTE 5-1");
         nodes.order(SOURCE, "XADD compared:stream 6-1 f w");
         assert_eq!(client.receive().unwrap().text(), "compared:stream 6-1 f w");
-        // A closing has no tag, and so a connection of its own.
+        // `RAFT.FORWARD CLOSE` has no tag, and therefore uses a separate connection.
         self.keep_connection("receipts", SOURCE, "FORWARD CLOSE");
         let requests = ["INCRBY own:count", "WATCHED SINCE", "XREAD"];
         self.keep("receipts", SOURCE, &requests.map(|request| (request, "")));
     }
 
-    /// A command begins to wait while the witness seems to be of release 0.3, and so has no tag.
+    /// A `BLPOP` is forwarded without a tag, because the witness appears to run release 0.3. When the witness appears
+    /// to be upgraded, the joiner recalls the blocked command and sends it again.
     fn recall(&mut self) {
         self.nodes.tap.limit_to_protocol_3(Some(peer_address(WITNESS)));
         self.nodes.start(WITNESS, "witness=yes");
@@ -125,12 +129,14 @@ impl Story {
         self.keep("receipts", SOURCE, &[("BLPOP", "job")]);
     }
 
-    /// Keeps the joiner's first answer with this text. Waiting for it keeps later news out of it.
+    /// Waits for the joiner's first answer to `RAFT.TAP` that contains `text`, and keeps that call. The wait ensures
+    /// that the story's later events do not end up in the same answer.
     fn keep_news(&mut self, text: &str) {
         self.keep("gateway", JOINER, &[("RAFT.TAP", text)]);
     }
 
-    /// Waits until the gateway asks for the entries that follow the joiner's first answer with this text.
+    /// Waits until the gateway has processed the joiner's first answer that contains `text`, and asks for the next
+    /// entries.
     fn wait_until_processed(&self, text: &str) {
         let answer = self.nodes.tap.call(address(JOINER), "RAFT.TAP", text).reply.value;
         let Reply::Bulk(news) = answer else { panic!("no news: {answer:?}") };
@@ -138,9 +144,9 @@ impl Story {
         self.nodes.tap.wait_seen(address(JOINER), &format!(" {next} {} ", name_of(&self.secret())));
     }
 
-    /// The gateway gets an answer with each kind of line.
+    /// Makes the joiner send every kind of line in its answers to `RAFT.TAP`.
     fn serve_gateway(&mut self) {
-        // The joiner has all entries so far, and hears the witness.
+        // First wait until the joiner has all entries so far, and the witness is up.
         self.nodes.order(SOURCE, "SET own:3 v");
         self.nodes.until(JOINER, "RAFT.DEBUG EXEC GET own:3", "v");
         self.nodes.until(WITNESS, "INFO raft", "raft_state:up");
@@ -150,7 +156,7 @@ impl Story {
         assert!(client.run("AUTH peer secret").is_ok());
         self.nodes.tap.cut_at("INCRBY own:count");
         assert_eq!(client.run("INCRBY own:count 1").integer(), 43);
-        // Only the question that confirms a login has no origin.
+        // Only the question that confirms a login has the origin 0.
         self.keep("gateway", JOINER, &[("RAFT.TAP 0 ", "")]);
         ["RECEIPT", ":43\r\n"].into_iter().for_each(|text| self.keep_news(text));
         // A gateway that gets a subscriber before it has processed an answer asks for the same entries again.
@@ -168,7 +174,7 @@ impl Story {
         assert_eq!([(); 2].map(|()| writer.receive().unwrap())[1].integer(), 1);
         self.keep_news("SPLIT");
 
-        // The question of a gateway that was cut off for so long that its next entry is purged.
+        // Imitate a gateway that was disconnected for so long that the joiner has purged the gateway's next entry.
         let question = format!("RAFT.TAP 1 1 {} {} 2 0 60000000", name_of(&self.secret()), u64::MAX);
         Connection::open_at(address(JOINER)).unwrap().run(&question);
         self.keep_news("UNHEARD");
@@ -178,7 +184,8 @@ impl Story {
         self.nodes.kill(GATEWAY);
     }
 
-    /// The last remark of each kind in the leader's log. The entry of a split turn is too long for a recording.
+    /// Collects the last remark of each kind in the leader's log. Only the text of the remarks is kept, because the
+    /// entry of a split turn is too long for a recording.
     fn find_remarks(&mut self) {
         let mut last = BTreeMap::new();
         let kinds = [" closed\n", " :43\r\n", "raft split ", "raft joined "];
@@ -194,7 +201,7 @@ impl Story {
             scan.is_ok() && last.len() == kinds.len()
         });
         let line = |remark: String| {
-            // The name of the batch, or the number of the turn.
+            // Mask the name of the batch, or the number of the turn.
             let name = remark.split(' ').nth(3).expect("a name");
             format!("{}\n", remark.replacen(name, &hide_dotted(name), 1).escape_default())
         };

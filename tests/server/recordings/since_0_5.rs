@@ -1,5 +1,5 @@
-//! A second [`Story`], of what release 0.5 has added. It begins with a new cluster, which is no group yet and takes shared
-//! batches. `formed.rs` records the directories that it leaves.
+//! A second [`Story`], which covers what release 0.5 has added. The story begins with a new cluster that is not yet a
+//! group, and that accepts shared batches. `formed.rs` records the directories that the story leaves.
 
 use super::conversations::{Story, JOINER};
 use super::nodes::{Nodes, GATEWAY, SOURCE, TARGET};
@@ -11,12 +11,13 @@ use std::fs;
 use std::path::PathBuf;
 
 const ARGUMENTS: &str = "share-config=yes follower-proxy=yes";
-/// The conversations of this story. All others belong to the first one.
+/// The conversations of this story. All other conversations belong to the story in `conversations.rs`.
 pub const CONVERSATIONS: [&str; 8] =
     ["batches", "registry", "interest", "location", "keep-later", "form", "moved-slots", "points"];
-/// In a question of `RAFT.TAP`: the gateway listens to everything, and confirms no login.
+/// Matches a question of `RAFT.TAP` in which the gateway listens to everything (2), and confirms no login (0).
 const LONG_POLL: &str = " 2 0 ";
-/// The end of a question that confirms, with an interest in keys. The reply to a tracking client's write waits for one.
+/// Matches the end of a question of `RAFT.TAP` that sets `confirms` and asks for changed keys. A gateway holds the
+/// reply to a tracking client's write until such a question is answered.
 const BARRIER: &str = " 1 40000000 1 1 9 0";
 
 /// Sends these commands in one write, and returns their replies.
@@ -51,7 +52,8 @@ impl Story {
         client
     }
 
-    /// Shared batches of writes, of reads and of a flush, and one that the leader cuts after a long reply.
+    /// Keeps shared batches of writes, of a read and of a flush, and a batch that the leader cuts short with `-LATER`
+    /// after a long reply.
     fn share_batches(&mut self) {
         let mut client = self.log_in_at_gateway();
         assert_eq!(pipeline(&mut client, ["INCRBY shared 5", "INCRBY shared 2"]), ["5", "7"]);
@@ -63,7 +65,8 @@ impl Story {
         self.keep("batches", SOURCE, &[("GET shared", ""), ("FLUSHALL", ""), ("DEL long", "LATER")]);
     }
 
-    /// The gateway has one subscription at a time, because a report on a new connection repeats all of them.
+    /// Keeps the gateway's reports of subscriptions, and its queries. The gateway has one subscription at a time,
+    /// because a report on a new connection repeats all current subscriptions.
     fn report_subscriptions(&mut self) {
         let (mut subscriber, mut client) = (self.log_in_at_gateway(), self.log_in_at_gateway());
         for (prefix, kind, queries) in [
@@ -90,7 +93,8 @@ impl Story {
         assert!(cache.run("CONFIG SET notify-keyspace-events $E").is_ok());
         self.keep("interest", SOURCE, &[("RAFT.TAP NOTIFY", "")]);
         subscriber.run("SUBSCRIBE __keyevent@0__:set");
-        // When an event has arrived, the gateway has all earlier entries, and asks with its present interest.
+        // Wait for the event of each write. The gateway then has all earlier entries, and its next question asks for
+        // what its clients currently want.
         let mut write = |nodes: &Nodes, keys: &[&str]| {
             subscriber.run("PING");
             for key in keys {
@@ -106,7 +110,7 @@ impl Story {
         assert!(cache.run("CLIENT TRACKING on BCAST").is_ok());
         write(&self.nodes, &["third", "invalidated"]);
         self.nodes.tap.wait_seen(address(SOURCE), "CURRENT");
-        // Redis 8 answers a plain flush in a later turn, which adds a receipt.
+        // Use `ASYNC`, because Redis 8 answers a plain flush in a later turn of its event loop, which adds a receipt.
         assert!(cache.run("FLUSHALL ASYNC").is_ok());
         self.keep("interest", SOURCE, &[(LONG_POLL, "invalidated"), (LONG_POLL, "ALLKEYS"), (BARRIER, "")]);
     }
@@ -116,7 +120,8 @@ impl Story {
         let mut subscriber = self.nodes.server(JOINER).connect();
         subscriber.run("SUBSCRIBE followed");
         self.keep("registry", SOURCE, &[("channel followed 1", "")]);
-        // The only call of `RAFT.CLUSTER RELOCATE`, which itself would wait for ten seconds.
+        // This is the only call that `RAFT.CLUSTER RELOCATE` makes. Send the call directly, because a real relocation
+        // would wait for ten seconds.
         Connection::open_at(address(SOURCE)).unwrap().run("RAFT.NODE LOCATION");
         self.keep("location", SOURCE, &[("LOCATION", "")]);
     }
@@ -131,7 +136,8 @@ impl Story {
         steps.iter().for_each(|step| self.keep(name, SOURCE, &[(&format!("RAFT.RESTORING {step}"), "")]));
     }
 
-    /// The follower takes back a `SWAPDB`, whose key is written again between plan and confirmation.
+    /// The follower undoes a `SWAPDB` with `KEEP-LATER`. The swapped key is written again between the plan of the
+    /// restore and its confirmation.
     fn keep_later(&mut self) {
         let [before, after] = ["SET kept before", "SWAPDB 0 2"].map(|line| self.write_up_to(line));
         let confirmation =
@@ -161,7 +167,7 @@ impl Story {
         );
     }
 
-    /// The follower restores a moment at which its group lacked a slot.
+    /// The follower restores to a moment at which its group did not yet own `SLOT`.
     fn restore_without_moved_slot(&mut self) {
         let before = self.write_up_to("SET restored before");
         self.nodes.order(SOURCE, "SET restored after");

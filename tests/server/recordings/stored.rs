@@ -1,4 +1,5 @@
-//! The directories that a release has left in the middle of a move: how they are made, and what servers of today find there.
+//! Records the directories that a release leaves in the middle of a slot move, and tests that the current module can
+//! use them.
 
 use super::nodes::{copy, files, Nodes, GATEWAY, LOGS, SOURCE, TARGET, WITNESS};
 use super::tap::address;
@@ -9,12 +10,12 @@ use redisraft::model::tap::{Heard, News};
 use std::path::{Path, PathBuf};
 
 pub const CLUSTER_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
-/// The slot that moves, which is that of the hash tag `{m}`.
+/// The slot that moves. Keys with the hash tag `{m}` belong to this slot.
 pub const SLOT: u16 = 15627;
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('price', function() return 7 end)";
 
-/// Each write is made before the snapshot and after it, with `#` replaced by `snapshot` and `log`. Then come a read, and its
-/// reply.
+/// Each row has a write, a read that checks the write, and the read's expected reply. Each write runs twice: before the
+/// snapshot with `#` replaced by `snapshot`, and after the snapshot with `#` replaced by `log`.
 const STAYING: [(&str, &str, &str); 6] = [
     ("RPUSH list:# a b", "LRANGE list:# 0 -1", "a b"),
     ("ZADD ranks:# 1.5 a", "ZSCORE ranks:# a", "1.5"),
@@ -29,11 +30,12 @@ const MOVING: [(&str, &str, &str); 3] = [
     ("RAFT.ONCE m# 1 INCRBY {m}count:# 5", "RAFT.ONCE m# 1 INCRBY {m}count:# 5", "5"),
 ];
 const PARTS: [&str; 2] = ["snapshot", "log"];
-/// The spellings of the deletions that the server makes by itself. Each is also the name of its key.
+/// The log marks evictions and expiries by these spellings of `DEL` and `UNLINK`. The story also uses each spelling as
+/// the name of the deleted key.
 const EVICTIONS: [&str; 2] = ["DeL", "UnLINK"];
 const EXPIRIES: [&str; 2] = ["dEL", "uNLINK"];
 
-/// Runs the deployment up to the moment at which the source has its fence and the target has copied the keys.
+/// Runs the deployment until the target has copied the keys and the source has fenced the slot. Then records the logs.
 pub fn record(module: PathBuf, to: &Path) {
     let mut nodes = Nodes::new(Some(module));
     for (node, id) in [(SOURCE, CLUSTER_ID), (TARGET, &"b".repeat(32))] {
@@ -83,7 +85,7 @@ pub fn record(module: PathBuf, to: &Path) {
     }
 }
 
-/// Takes every key that has a time to live, so it comes before the other writes.
+/// Evicts every key that has a time to live, so this step must run before the other writes.
 fn evict(nodes: &Nodes) {
     for (key, is_lazy) in EVICTIONS.into_iter().zip(["no", "yes"]) {
         nodes.order(SOURCE, &format!("SET {key} v EX 1000"));
@@ -102,7 +104,8 @@ fn expire(nodes: &Nodes) {
     }
 }
 
-/// A forwarded write loses its connection, and is sent again. The leader logs the closing, and then the reply.
+/// Cuts the connection of a forwarded write, so that the gateway sends the write again. The leader logs two receipts:
+/// first that the connection is closed, and then the reply.
 fn forward(nodes: &mut Nodes) {
     nodes.start_gateway(SOURCE);
     nodes.tap.cut_at("INCRBY forwarded");
@@ -110,8 +113,11 @@ fn forward(nodes: &mut Nodes) {
     nodes.kill(GATEWAY);
 }
 
-/// Asks as a gateway does: an answer may end before an entry that is still being read, and the next question begins there.
-/// Asks as the gateway that the first receipt in `log` names. `further` has the arguments that 0.5 adds to `RAFT.TAP`.
+/// Reads all committed entries with `RAFT.TAP`, under the origin of the gateway that the first receipt in `log` names.
+/// `further` has the arguments that 0.5 adds to `RAFT.TAP`.
+///
+/// An answer may end before an entry that the node is still reading. Like a gateway, this function then asks again from
+/// that entry.
 pub fn tap_whole_log(nodes: &Nodes, log: &str, further: &str) -> (Vec<Heard>, Vec<Logged>) {
     let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
     let origin = u64::from_str_radix(origin, 16).unwrap();
@@ -130,7 +136,8 @@ pub fn tap_whole_log(nodes: &Nodes, log: &str, further: &str) -> (Vec<Heard>, Ve
     (heard, logged)
 }
 
-/// A gateway is told what the remarks and spellings in the recorded log mean, and a reader of the changes sees neither.
+/// Checks that `RAFT.TAP` reports the receipts, evictions and expiries in the recorded log, and that `RAFT.CHANGES`
+/// shows neither the remarks nor the mixed-case spellings that encode them.
 fn assert_remarks(nodes: &Nodes, recording: &Path) {
     let log = std::fs::read(recording.join("raftlog/0000000001.log")).unwrap();
     let log = String::from_utf8_lossy(&log);
@@ -173,7 +180,7 @@ fn assert_configuration(nodes: &Nodes, node: u8) {
     assert_eq!(nodes.order(node, "CONFIG GET raft.sentinel-name").text(), "raft.sentinel-name shop");
 }
 
-/// The command that undoes the recorded restore, without its name.
+/// The arguments of `RAFT.RESTORE` that undo the recorded restore.
 pub fn undo(recording: &Path) -> String {
     format!("UNDO {}", files(&recording.join("undo"))[0].file_stem().unwrap().display())
 }
@@ -191,7 +198,7 @@ fn recorded_groups_have_their_data_and_finish_their_move() {
             assert_remarks(&nodes, &recording);
         }
 
-        // The target may own the slot already, so the fence stands while it is down.
+        // The target may already own the slot, so the source keeps the slot fenced while the target is down.
         nodes.order(SOURCE, "CONFIG SET raft.leader-wait-ms 10");
         for line in ["GET {m}text:log", "FLUSHALL"] {
             let reply = nodes.server(SOURCE).connect().run(line);
@@ -219,16 +226,17 @@ fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
         nodes.tap.release();
         assert_reads(&nodes, SOURCE, &MOVING);
 
-        // Without its files, the restore is found by its receipt in the log.
+        // Once the undo files are deleted, the node finds the restore by its receipt in the log.
         let undo = undo(&recording);
         nodes.until(SOURCE, &format!("RAFT.RESTORE {undo}"), ".aof");
         std::fs::remove_dir_all(nodes.undo(SOURCE)).unwrap();
         nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &undo));
         assert_eq!(nodes.order(SOURCE, "GET restored").text(), "after");
 
-        // The witness has all that a node with a dataset needs.
+        // The witness's directory has everything that is needed to restart the witness as a node with a dataset.
         nodes.start(WITNESS, "witness=no");
-        // The map of slots is a key, and changes when it learns of that node.
+        // The digests may differ for a moment: the slot map is stored in a key, and changes when the former witness is
+        // added to the map.
         let digest = |node| nodes.order(node, "DEBUG DIGEST").text();
         nodes.until(WITNESS, "INFO raft", "raft_state:up");
         wait_for("equal datasets", PATIENCE, || digest(WITNESS) == digest(SOURCE));

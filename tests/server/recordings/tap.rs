@@ -1,10 +1,12 @@
-//! A proxy at the addresses of all nodes. It keeps what they send each other, and can hold a request back.
+//! A proxy in front of all nodes. The proxy records what the nodes send each other, and can hold a request back.
 //!
-//! The addresses are fixed, because recorded logs and maps name them. A test binds them all before it starts a node, so a
-//! node on a recorded directory dials only that test's own sockets. Other tests wait for the addresses meanwhile.
+//! The addresses are fixed, because the recorded logs and slot maps contain them. A test binds all addresses before it
+//! starts a node, so a node on a recorded directory dials only that test's own sockets. Other tests wait until the
+//! addresses are free again.
 //!
-//! It can refuse receipts, or name protocol 3, as a node of 0.3 does. The nodes then say what they would say to that release.
-//! It refuses `RAFT.FORWARD BATCHES`, as a node of 0.4 does, unless a story allows them.
+//! The proxy can imitate a node of 0.3, by refusing receipts or by announcing protocol 3. The nodes then send what they
+//! would send to that release. Like a node of 0.4, the proxy refuses `RAFT.FORWARD BATCHES`, unless a story allows
+//! shared batches.
 
 use cluster::{encode, millis, wait_for, PATIENCE};
 use redisraft::resp::{parse_long_reply, Reply};
@@ -34,7 +36,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// Takes the whole messages from the start of `bytes`.
+    /// Removes all complete messages from the start of `bytes`, and returns them.
     pub fn take_all(bytes: &mut Vec<u8>) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Ok(Some((value, length))) = parse_long_reply(bytes) {
@@ -43,7 +45,7 @@ impl Message {
         messages
     }
 
-    /// Joins each note of a leader and the reply after it into an array, so that each request has one answer.
+    /// Joins each `-NOTE` of a leader and the following reply into an array, so that each request has one answer.
     pub fn join_notes(answers: &[Message]) -> Vec<Message> {
         let (mut joined, mut answers) = (Vec::new(), answers.iter().cloned());
         while let Some(answer) = answers.next() {
@@ -58,7 +60,7 @@ impl Message {
         joined
     }
 
-    /// All strings and numbers, joined by blanks.
+    /// All strings and numbers of the message, joined by spaces.
     pub fn text(&self) -> String {
         text(&self.value)
     }
@@ -102,13 +104,13 @@ struct Connection {
 
 #[derive(Default)]
 struct State {
-    /// The port of 127.0.0.1 behind each address.
+    /// For each proxied address, the port on 127.0.0.1 at which the server listens.
     routes: BTreeMap<SocketAddr, u16>,
     connections: Vec<Connection>,
-    /// Requests with this text wait.
+    /// Requests that contain this text are held back.
     held_text: Option<String>,
     has_held: bool,
-    /// The held request ends its connection instead of arriving.
+    /// Whether to drop the next request with `held_text` and close its connection, instead of holding the request.
     cuts: bool,
     refuses_receipts: bool,
     allows_batches: bool,
@@ -125,7 +127,8 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits while the request is held. Returns whether it may arrive.
+    /// Blocks while the request is held back. Returns `true` to deliver the request, or `false` to close its
+    /// connection.
     fn admit(&self, request: &Message) -> bool {
         let text = request.text();
         loop {
@@ -240,17 +243,17 @@ impl Tap {
         self.shared.lock().allows_batches = true;
     }
 
-    /// From now on no search finds the calls that have been made so far.
+    /// Hides all calls made so far from later searches for calls.
     pub fn forget_calls(&self) {
         self.shared.lock().connections.iter_mut().for_each(|it| it.forgotten = it.requests.len());
     }
 
-    /// From now on the links to this address begin with protocol 3, and no others.
+    /// Makes new links to `address` agree on protocol 3. Replaces the previous address; `None` lifts the limit.
     pub fn limit_to_protocol_3(&self, address: Option<SocketAddr>) {
         self.shared.lock().of_protocol_3 = address;
     }
 
-    /// From now on the requests with this text wait, and no others.
+    /// Holds back the requests that contain `text`. Replaces the previous text, so other held requests are delivered.
     pub fn hold(&self, text: &str) {
         let mut state = self.shared.lock();
         (state.held_text, state.has_held) = (Some(text.into()), false);
@@ -265,13 +268,13 @@ impl Tap {
         self.shared.lock().held_text = None;
     }
 
-    /// Ends the connection of the next request with this text.
+    /// Drops the next request that contains `text`, and closes its connection.
     pub fn cut_at(&self, text: &str) {
         let mut state = self.shared.lock();
         (state.held_text, state.cuts) = (Some(text.into()), true);
     }
 
-    /// Waits for a request or an answer with this text at `to`, even if its call has not ended.
+    /// Waits for a request or an answer at `to` that contains `text`. The call need not be complete.
     pub fn wait_seen(&self, to: SocketAddr, text: &str) {
         let has_it =
             |it: &Connection| it.requests.iter().chain(&it.replies).any(|it| it.text().contains(text));
@@ -280,7 +283,7 @@ impl Tap {
         });
     }
 
-    /// The calls of each connection to a wanted address.
+    /// The calls to the addresses that `is_wanted` accepts, grouped by connection.
     fn calls(&self, is_wanted: impl Fn(SocketAddr) -> bool) -> Vec<Vec<Call>> {
         let calls = |it: &Connection| {
             let pairs = it.requests.iter().cloned().zip(Message::join_notes(&it.replies));
@@ -289,12 +292,13 @@ impl Tap {
         self.shared.lock().connections.iter().filter(|it| is_wanted(it.to)).map(calls).collect()
     }
 
-    /// All calls so far at the ports for clients.
+    /// All calls so far to the nodes' client ports.
     pub fn all_calls(&self) -> Vec<Call> {
         self.calls(|to| to.port() == address(1).port()).concat()
     }
 
-    /// Waits for a call at `to` whose request and reply have these texts. Returns the calls of its connection up to it.
+    /// Waits for a call at `to` whose request and reply contain the given texts. Returns the calls on the same
+    /// connection, up to and including the matching call.
     pub fn conversation(&self, to: SocketAddr, request: &str, reply: &str) -> Vec<Call> {
         let is_it = |call: &Call| {
             let is_refused =
@@ -311,7 +315,7 @@ impl Tap {
         found.unwrap()
     }
 
-    /// The last call of that [`Tap::conversation`].
+    /// Like [`Tap::conversation`], but returns only the matching call.
     pub fn call(&self, to: SocketAddr, request: &str, reply: &str) -> Call {
         self.conversation(to, request, reply).pop().unwrap()
     }
