@@ -601,7 +601,7 @@ def seen_by_programs(release: Release, name: str, cli: list[str]) -> dict[tuple[
 
 
 def upgrades(release: Release) -> None:
-    """From the manifests of 0.2.0 and 0.3.0, and from the chart of 0.3.0. The first also goes back."""
+    """From the manifests of 0.2.0 and 0.3.0, and from the charts of 0.3.0 and 0.4.0. Also goes back to 0.2.0."""
 
     def assert_unchanged(before: dict[tuple[str, str], str], after: dict[tuple[str, str], str]) -> None:
         changed = {key: (value, after.get(key)) for key, value in before.items() if after.get(key) != value}
@@ -630,18 +630,20 @@ def upgrades(release: Release) -> None:
         old.writer.stop()
         old.kubectl("delete", "-f", MANIFEST)
 
-    with release.step("install the chart of 0.3.0", servers=0):
-        release.helm({}, "--wait", chart=release.work / "0.3.0" / CHART)
-        release.start_writer([release.password()])
-        release.settle(3)
-        release.cli("ACL", "SETUSER", "by-hand")
-    before = seen_by_programs(release, "redis", ["/raft/cli"])
-    with release.step("upgrade it"):
-        release.helm({"image.tag": "redis-8.0"}, "--wait")
-        release.settle(3)
-    assert_unchanged(before, seen_by_programs(release, "redis", ["/raft/cli"]))
-    release.writer.stop()
-    release.uninstall()
+    for version in ("0.3.0", "0.4.0"):
+        old = Release(release.kubelet, f"chart-{version.replace('.', '-')}")
+        with old.step(f"install the chart of {version}", servers=0):
+            old.helm({}, "--wait", chart=old.work / version / CHART)
+            old.start_writer([old.password()])
+            old.settle(3)
+            old.cli("ACL", "SETUSER", "by-hand")
+        before = seen_by_programs(old, "redis", ["/raft/cli"])
+        with old.step("upgrade it"):
+            old.helm({"image.tag": "redis-8.0"}, "--wait")
+            old.settle(3)
+        assert_unchanged(before, seen_by_programs(old, "redis", ["/raft/cli"]))
+        old.writer.stop()
+        old.uninstall()
 
 
 def main() -> None:
