@@ -139,7 +139,10 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::ReadStates { epoch, attempt, keys } => state.state_reader.ask(epoch, attempt, keys),
         ToMain::RolledBack { keys } => rollback::signal_modified(ctx, &keys),
         ToMain::Slice { epoch, attempt, order } => state.digester.slicer.ask(epoch, attempt, *order),
-        ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
+        ToMain::Seal { attempt } => {
+            state.serving.forwarding.nodes.announce_hand_over(&forwarding::host(state.serving));
+            roles.seal(&mut host, attempt)
+        }
         ToMain::Unseal => roles.unseal(&mut host),
         ToMain::Outage { epoch, refuses_writes } => state.serving.gate.set_outage(epoch, refuses_writes),
         ToMain::LeaderChanged => {

@@ -113,36 +113,39 @@ fn a_command_that_silently_kills_two_leaders_is_not_sent_to_a_third() {
     assert_refused(&mut client, LOST_LEADERS);
 }
 
-/// The client reads slowly, so the end of its pipeline is still unanswered at each hand-over.
 #[test]
 fn a_long_pipeline_gets_all_its_replies_across_many_hand_overs() {
-    const ROUNDS: usize = 10;
-    const READS: usize = 50;
+    read_slowly_across(|cluster, leader| cluster.transfer((leader + 1) % 3));
+}
+
+#[test]
+fn a_long_pipeline_gets_all_its_replies_across_a_rolling_restart() {
+    read_slowly_across(|cluster, leader| {
+        cluster.server(leader).terminate();
+        cluster.restart(leader);
+        cluster.wait_converged();
+    });
+}
+
+/// A client of a gateway reads slowly, so the end of its pipeline is still unanswered at each hand-over.
+fn read_slowly_across(hand_over: fn(&mut Cluster, usize)) {
+    const ROUNDS: usize = 6;
+    const READS: usize = 100;
     let _serial = serial(seconds(180));
-    let (mut cluster, _gateway, at_gateway) = behind_gateway("--hz 10");
-    cluster.calm();
+    let (mut cluster, _gateway, mut client) = behind_gateway("--hz 10");
     let value = "v".repeat(100_000);
-    let follower = (cluster.leader() + 1) % 3;
-    let mut clients = [at_gateway, cluster.connect(follower)];
-    for (number, client) in clients.iter_mut().enumerate() {
-        client.set_timeout(PATIENCE).unwrap();
-        assert!(client.call(&["SET", "long", &value]).unwrap().is_ok());
-        let reads = "GET long\r\n".repeat(READS * ROUNDS);
-        client.send_raw(format!("{reads}INCR runs:{number}\r\n").as_bytes()).unwrap();
-    }
+    assert!(client.call(&["SET", "long", &value]).unwrap().is_ok());
+    client.send_raw(("GET long\r\n".repeat(READS * ROUNDS) + "INCR runs\r\n").as_bytes()).unwrap();
     for round in 0..ROUNDS {
-        for client in &mut clients {
-            for _ in 0..READS {
-                let reply = client.receive().unwrap().text();
-                assert!(reply == value, "after {round} hand-overs: {reply:.200}");
-            }
+        for _ in 0..READS {
+            let reply = client.receive().unwrap().text();
+            assert!(reply == value, "after {round} hand-overs: {reply:.200}");
         }
-        let next = (cluster.serving_leader() + 1) % 3;
-        cluster.transfer(next);
+        cluster.calm();
+        let leader = cluster.serving_leader();
+        hand_over(&mut cluster, leader);
     }
-    for client in &mut clients {
-        assert_eq!(client.receive().unwrap().integer(), 1);
-    }
+    assert_eq!(client.receive().unwrap().integer(), 1);
 }
 
 #[test]

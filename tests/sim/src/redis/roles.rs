@@ -35,7 +35,10 @@ impl Server {
             }
             ToMain::Promote { epoch } => roles.lead(&mut host, epoch),
             ToMain::Demote { .. } => roles.stop_leading(&mut host),
-            ToMain::Seal { attempt } => roles.seal(&mut host, attempt),
+            ToMain::Seal { attempt } => {
+                roles.seal(&mut host, attempt);
+                self.forwarding(turn, |all, host| all.nodes.announce_hand_over(host));
+            }
             ToMain::Unseal => roles.unseal(&mut host),
             ToMain::Empty { load, is_long } => roles.load(&mut host, load, is_long),
             ToMain::Retire => {

@@ -58,6 +58,10 @@ use host::{is_on, why_transaction_ends};
 use leader::Admission;
 use std::cell::{RefCell, RefMut};
 
+/// A record `closed` with this number in the batch's name closes nothing, and announces a planned hand-over. The real
+/// number of a batch is higher, because a sender counts its batches from 1.
+const HAND_OVER: u64 = 0;
+
 pub struct Forwarding<H: Handles> {
     sender: RefCell<Sender<H>>,
     pub nodes: Nodes,

@@ -7,6 +7,7 @@ mod receipts;
 
 use super::command::{is_for_scripts, is_wrapped, may_write, stream_ids, Word};
 use super::host::{Effect, Fact, Handles, Host};
+use super::HAND_OVER;
 use crate::limits::{Secret, WHOLE_TURN_BYTES};
 use crate::link::{Aside, Culprit};
 use crate::model::receipts::{BatchName, Tag, Writer};
@@ -342,6 +343,21 @@ impl Nodes {
         }
         host.receipts().begin_giving();
         self.due.borrow_mut().closed.push(batch);
+    }
+
+    /// A planned hand-over begins. Logs that for each unshared batch, whose client may still be reading long replies
+    /// when the connection ends. The sender must not take that end for a failure of this leader (P16).
+    pub fn announce_hand_over<H: Handles>(&self, host: &impl Host<H>) {
+        if !host.admits().is_open() || !host.status().leader_gives_receipts {
+            return;
+        }
+        let connections = self.connections.borrow();
+        // A sender of release 0.4 counts no failed leaders, and does not know this record.
+        let unshared = connections.values().filter(|it| it.service == Service::Batches && !it.is_shared());
+        for issuer in unshared.filter_map(|connection| connection.issuer.as_ref()) {
+            host.receipts().begin_giving();
+            self.due.borrow_mut().closed.push(BatchName { number: HAND_OVER, ..issuer.tag.name });
+        }
     }
 
     /// `RAFT.FORWARD RECALL`, for a client that waits for a key. Returns whether its wait must end, with a redirection.

@@ -156,9 +156,8 @@ impl<H: Handles> Client<H> {
         self.attempts.sends(node, now);
     }
 
-    /// The connection of the batch is lost.
-    pub fn note_loss(&mut self, now: Duration) {
-        self.losses += 1;
+    /// The connection of the batch is lost, perhaps because one of these commands has taken the leader down (P16).
+    pub fn suspect_sent_commands(&mut self, now: Duration) {
         let (sent, time) = (self.pipeline.sent(), self.attempts.since_sent(now));
         for command in self.pipeline.commands().take(sent) {
             let is_blocking = command.verb == Verb::Block;

@@ -154,7 +154,10 @@ impl<H: Handles> Sender<H> {
             Outcome::Lost | Outcome::Unknown(_) if client.is_hung_up => Err(Disconnect::Shutdown),
             Outcome::Unknown(reason) => Err(reason),
             Outcome::Lost => {
-                client.note_loss(now);
+                client.losses += 1;
+                if !self.batches[&client.batch].receipts.is_handed_over {
+                    client.suspect_sent_commands(now);
+                }
                 Ok(())
             }
             Outcome::WithoutEffect if client.losses > MAX_LOSSES => Err(Disconnect::Repeated),

@@ -4,6 +4,7 @@ use crate::link::Aside;
 use crate::model::receipts::{BatchName, Receipt};
 use crate::resp::ReplyEnd;
 use crate::server::forwarding::host::Disconnect;
+use crate::server::forwarding::HAND_OVER;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -78,6 +79,8 @@ pub struct Receipts {
     /// Present if the batch has a tag.
     pub name: Option<BatchName>,
     pub doubt: Option<Doubt>,
+    /// The leader has begun a planned hand-over while it had this batch.
+    pub is_handed_over: bool,
     /// One record for each name that the batch may have. The full name is known only once the batch is in doubt, so
     /// receipts for a clone of this process are kept too, in separate records (P15).
     records: Vec<Record>,
@@ -93,6 +96,7 @@ impl Receipts {
     }
 
     pub fn add(&mut self, receipt: Receipt) {
+        self.is_handed_over |= receipt.is_last && receipt.number == HAND_OVER;
         if !self.name.is_some_and(|name| name.may_become(receipt.number)) {
             return;
         }

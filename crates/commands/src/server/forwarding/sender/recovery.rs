@@ -139,8 +139,8 @@ impl<H: Handles> Sender<H> {
     /// Whether abandoning the batch would fail a command that a live former leader can still save:
     ///
     /// * A begun command has no logged reply. The leader may yet send a reply that a module has delayed.
-    /// * A command would be refused after one more lost connection (P16). The log does not tell a hand-over from a
-    ///   failure, but a leader that has handed over answers the command or sends it back.
+    /// * A command would be refused after one more lost connection (P16). The log does not announce a hand-over to
+    ///   every batch, but a leader that has handed over answers the command or sends it back.
     fn needs_former_leader(&self, batch: &Batch) -> bool {
         let clients = batch.waiting().filter_map(|part| self.clients.get(&part.client));
         let mut sent = clients.flat_map(|client| client.pipeline.iter().take(client.pipeline.sent()));

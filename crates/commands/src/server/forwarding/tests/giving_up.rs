@@ -3,7 +3,7 @@
 use super::receipts::in_doubt;
 use super::*;
 use crate::model::errors::{LOST_LEADERS, STOPPED_LEADER};
-use crate::model::receipts::Logged;
+use crate::model::receipts::{Logged, Receipt};
 
 impl Server {
     /// The leader dies without blaming a command and without a receipt, and the next term begins.
@@ -112,6 +112,24 @@ fn a_command_outlives_any_number_of_hand_overs() {
         }
         assert_eq!((server.sent().len(), server.output().as_str()), (13, ""), "{line}");
     }
+}
+
+#[test]
+fn a_leader_that_exits_after_announcing_a_hand_over_does_not_count_as_failed() {
+    let mut server = Server::after(&["INCR a"]);
+    for _ in 0..5 {
+        let (client, sent) = (server.batches.last().unwrap().number, server.sent().len());
+        server.learn(vec![Logged::Receipt(Receipt {
+            client,
+            number: 0,
+            is_last: true,
+            ..Receipt::default()
+        })]);
+        server.lose_leader();
+        assert_eq!((server.sent().len(), server.output().as_str()), (sent + 1, ""));
+    }
+    (0..2).for_each(|_| server.lose_leader());
+    assert_eq!((server.sent().len(), server.output()), (7, format!("-{LOST_LEADERS}\r\n")));
 }
 
 #[test]

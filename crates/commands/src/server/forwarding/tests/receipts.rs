@@ -315,6 +315,20 @@ impl Server {
 }
 
 #[test]
+fn a_hand_over_is_announced_only_for_unshared_batches_of_senders_that_know_the_record() {
+    let record = format!("{:x}.{:x}.0 closed\n", NAME.origin, NAME.client);
+    for (service, is_shared, logged) in
+        [(Service::Batches, false, &record[..]), (Service::Batches, true, ""), (Service::Pipeline, false, "")]
+    {
+        let mut server = Server::greeted(service);
+        server.take_tag(Tag { name: NAME, term: 5, writes: 0, is_shared, client_address: None });
+        server.execute("GET", 0, "+a\r\n");
+        server.forwarding.nodes.announce_hand_over(&server);
+        assert_eq!(server.end_turn(), logged);
+    }
+}
+
+#[test]
 fn the_replies_before_a_write_are_logged_with_it_and_those_after_it_are_not() {
     let mut server = Server::leading(5, 3);
     server.execute("GET", 0, "+a\r\n");
