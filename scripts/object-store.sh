@@ -4,7 +4,7 @@
 # outside, so the script needs root.
 # The containers get this machine's /usr in place of the image, with Debian's redis-server and rclone.
 # The argument `cluster` or `groups` runs only that scenario.
-# REDISRAFT_SO and RAFTLOG_TOOL name files to use in place of the debug build, and RCLONE names another rclone.
+# REDISRAFT_SO and RAFTLOG_TOOL name files to use in place of the tests' build, and RCLONE names another rclone.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
@@ -12,11 +12,12 @@ home="$PWD/target/object-store"
 need bwrap:bubblewrap rclone:rclone curl:curl jq:jq ip:iproute2
 /usr/bin/python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
 [ -x "$home/tools/bin/weed" ] || scripts/from-conda.sh "$home/tools" seaweedfs=4 kubernetes-helm=4
-[ -n "${REDISRAFT_SO:-}" ] || cargo build --workspace
+[ -n "${RAFTLOG_TOOL:-}" ] || cargo_build_tests --quiet --test tool # this builds raftlog-tool
+export_module
 
 work="$(mktemp -d "$home/run-XXXX")"
-install -D "${REDISRAFT_SO:-target/debug/libredisraft.so}" "$work/usr/lib/redis/modules/libredisraft.so"
-install -D "${RAFTLOG_TOOL:-target/debug/raftlog-tool}" "$work/usr/local/bin/raftlog-tool"
+install -D "$REDISRAFT_SO" "$work/usr/lib/redis/modules/libredisraft.so"
+install -D "${RAFTLOG_TOOL:-$BUILT/raftlog-tool}" "$work/usr/local/bin/raftlog-tool"
 install -D "${RCLONE:-$(command -v rclone)}" "$work/usr/local/bin/rclone"
 
 # `env -i` keeps the caller's proxy settings and keys away from the programs. All processes are killed when the

@@ -42,6 +42,11 @@ counted() {
     return "$status"
 }
 
+# Like `cargo test --workspace`, with the build of the suite.
+suite_test() {
+    TEST_PROFILE=checks bash -c '. scripts/prepare.sh && cargo_test "$@"' - "$@"
+}
+
 # What is too long for CI: the tests whose `#[ignore]` names this step, the fault loops in full, and further builds.
 long_checks() {
     local names
@@ -49,8 +54,8 @@ long_checks() {
     make_room_for_tests
     cargo clippy --workspace --all-targets --no-default-features -- -D warnings &&
         scripts/fuzz.sh --lint &&
-        cargo test --workspace --no-fail-fast --tests -- --ignored "${names[@]}" &&
-        FULL=1 cargo test --workspace --test server -- failover:: partition:: leadership:: replicas:: snapshot:: leaks::search
+        suite_test --tests -- --ignored "${names[@]}" &&
+        FULL=1 suite_test --test server -- failover:: partition:: leadership:: replicas:: snapshot:: leaks::search
 }
 
 # mutants PATTERN: those whose first line matches this Perl expression.
@@ -73,7 +78,7 @@ run_step() {
     local first
     first="${FIRST_SEED:-$(fresh_number)}"
     # These steps share the suite's build, whose servers need much less CPU time than unoptimised ones.
-    case "$1" in upgrades | apps | clients | client-suites | monitoring) local -x TEST_PROFILE=checks ;; esac
+    case "$1" in upgrades | apps | clients | client-suites | monitoring | object-store) local -x TEST_PROFILE=checks ;; esac
     case "$1" in
     suite) .ci/run ;;
     long) on redis-8.8 counted long_checks ;;
@@ -89,7 +94,7 @@ run_step() {
         ;;
     properties)
         echo "PROPTEST_RNG_SEED=$first"
-        PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted cargo test --workspace --no-fail-fast --lib --test log --test stored --test groups
+        PROPTEST_RNG_SEED="$first" PROPTEST_CASES=2000 counted suite_test --lib --test log --test stored --test groups
         ;;
     chaos-*) on "${1#chaos-}" scripts/chaos.sh --minutes 30 --keep-going --first "$first" ;;
     sanitizer-*) scripts/sanitize.sh "${1#sanitizer-}" ;;
