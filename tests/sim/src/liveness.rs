@@ -30,7 +30,8 @@ impl Simulation {
         self.audit_from_us = self.now_us();
         self.last_write = self.workload.fresh_bundle();
         self.to_audit = (0..=self.last_write).collect();
-        self.clients.push(Client::new());
+        // The auditor may also ask like any other client, once a relocation starts the load again.
+        self.clients.push(Client::writer(self.plan.habits.spells_transactions));
         self.queue.after(0, Event::Audit);
         // Tight bounds let a subscriber have a few bytes for each commit, so it gets more time while its backlog shrinks.
         for periods in 1.. {
