@@ -9,7 +9,8 @@ use crate::threads::within;
 use crate::violation::{Result, Violation};
 
 impl Nemesis<'_> {
-    /// Injects the fault. A single `RAFT.CLUSTER RELOCATE` at `target` must then bring the cluster back.
+    /// Injects the fault. A single `RAFT.CLUSTER RELOCATE` at `target` must then bring the cluster back. A sole voter
+    /// leads without that command, and each of its learners needs the command instead.
     pub(super) fn relocate(&mut self, target: Target) -> Result<Option<Undo>> {
         self.heal()?;
         let (nodes, asked) = (self.fleet.present(), self.fleet.port(self.resolve(target)));
@@ -25,11 +26,24 @@ impl Nemesis<'_> {
                 let health = operator.roster.ask(*port, "RAFT.HEALTH", INFO_PATIENCE);
                 health.is_some_and(|health| health.text().contains("has moved from"))
             };
-            let send = || operator.roster.ask(asked, &command, bound).filter(|it| !it.is_error("LOADING"));
-            let reply = within(bound, || ports.iter().all(explains).then(send).flatten());
-            if !reply.as_ref().is_some_and(|reply| reply.text().starts_with("OK")) {
-                let states = format!("{command}: {reply:?}");
-                return Err(Violation::NotAlive { what: "relocation", seconds: bound.as_secs(), states });
+            let leads_alone = |port: &u16| {
+                let info = operator.roster.ask(*port, "INFO raft", INFO_PATIENCE).map(|info| info.text());
+                let has = |line| info.iter().flat_map(|info| info.lines()).any(|other| other == line);
+                has("raft_role:leader") && has("raft_num_voting_nodes:1")
+            };
+            let failure =
+                |states| Violation::NotAlive { what: "relocation", seconds: bound.as_secs(), states };
+            let recipients = within(bound, || {
+                let waiting: Vec<u16> = ports.iter().copied().filter(|port| !leads_alone(port)).collect();
+                let have_explained = waiting.iter().all(explains);
+                have_explained.then(|| if waiting == ports { vec![asked] } else { waiting })
+            });
+            for port in recipients.ok_or_else(|| failure("a node does not say that it has moved".into()))? {
+                let send = || operator.roster.ask(port, &command, bound).filter(|it| !it.is_error("LOADING"));
+                let reply = within(bound, send);
+                if !reply.as_ref().is_some_and(|reply| reply.text().starts_with("OK")) {
+                    return Err(failure(format!("{command} at port {port}: {reply:?}")));
+                }
             }
             operator.effects.add(RELOCATIONS, 1);
             Ok(())
