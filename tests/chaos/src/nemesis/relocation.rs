@@ -26,15 +26,15 @@ impl Nemesis<'_> {
                 let health = operator.roster.ask(*port, "RAFT.HEALTH", INFO_PATIENCE);
                 health.is_some_and(|health| health.text().contains("has moved from"))
             };
-            let leads_alone = |port: &u16| {
+            let is_sole_voter = |port: &u16| {
                 let info = operator.roster.ask(*port, "INFO raft", INFO_PATIENCE).map(|info| info.text());
                 let has = |line| info.iter().flat_map(|info| info.lines()).any(|other| other == line);
-                has("raft_role:leader") && has("raft_num_voting_nodes:1")
+                has("raft_is_voting:yes") && has("raft_num_voting_nodes:1")
             };
             let failure =
                 |states| Violation::NotAlive { what: "relocation", seconds: bound.as_secs(), states };
             let recipients = within(bound, || {
-                let waiting: Vec<u16> = ports.iter().copied().filter(|port| !leads_alone(port)).collect();
+                let waiting: Vec<u16> = ports.iter().copied().filter(|port| !is_sole_voter(port)).collect();
                 let have_explained = waiting.iter().all(explains);
                 have_explained.then(|| if waiting == ports { vec![asked] } else { waiting })
             });
