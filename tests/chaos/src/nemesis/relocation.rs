@@ -7,6 +7,7 @@ use crate::fleet::INFO_PATIENCE;
 use crate::plan::Target;
 use crate::threads::within;
 use crate::violation::{Result, Violation};
+use std::time::Instant;
 
 impl Nemesis<'_> {
     /// Injects the fault. A single `RAFT.CLUSTER RELOCATE` at `target` must then bring the cluster back. A sole voter
@@ -33,6 +34,7 @@ impl Nemesis<'_> {
             };
             let failure =
                 |states| Violation::NotAlive { what: "relocation", seconds: bound.as_secs(), states };
+            let started = Instant::now();
             let recipients = within(bound, || {
                 let waiting: Vec<u16> = ports.iter().copied().filter(|port| !is_sole_voter(port)).collect();
                 let have_explained = waiting.iter().all(explains);
@@ -40,7 +42,7 @@ impl Nemesis<'_> {
             });
             for port in recipients.ok_or_else(|| failure("a node does not say that it has moved".into()))? {
                 let send = || operator.roster.ask(port, &command, bound).filter(|it| !it.is_error("LOADING"));
-                let reply = within(bound, send);
+                let reply = within(bound.saturating_sub(started.elapsed()), send);
                 if !reply.as_ref().is_some_and(|reply| reply.text().starts_with("OK")) {
                     return Err(failure(format!("{command} at port {port}: {reply:?}")));
                 }
