@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.
 const LAST_WORD_US: u64 = 1_000_000;
 
-/// If the leader cuts a batch short within this time, the batch's clients do not count as interrupted.
+/// If the leader cuts a batch short within this time, the batch's clients do not count as interrupted. The time is
+/// measured on the clock of the forwarding node, which may run slow.
 const HARMLESS_DELAY_US: u64 = 20_000;
 
 /// A machine, and the life of its process.
@@ -29,6 +30,7 @@ pub type End = (Host, u64);
 struct Batch {
     number: u64,
     tag: Option<Tag>,
+    /// On the clock of the forwarding node.
     sent_us: u64,
     /// The origins and numbers of the requests without a reply.
     unanswered: VecDeque<(u64, u64)>,
@@ -114,6 +116,7 @@ impl Simulation {
     }
 
     fn forward(&mut self, from: End, batch: Forward) {
+        self.forwarding_faults.judge_batch(&batch);
         let id = match self.connection_for(from, &batch) {
             Ok(id) => id,
             // The handshake has only revealed the leader's release. Nothing has failed, and no command has left the
@@ -128,6 +131,7 @@ impl Simulation {
             Err(outcome) => return self.report(from, batch.client, batch.number, outcome),
         };
         let (now_us, is_faulty) = (self.now_us(), !self.healed);
+        let sent_us = self.local_us(from).expect("it had a turn");
         let Forwarders { connections, random } = &mut self.forwarders;
         let connection = connections.get_mut(&id).expect("it was found or made");
         let are_shared =
@@ -145,7 +149,7 @@ impl Simulation {
         connection.batches.push_back(Batch {
             number: batch.number,
             tag,
-            sent_us: now_us,
+            sent_us,
             unanswered,
             answered: None,
             cut: 0,
@@ -262,9 +266,17 @@ impl Simulation {
         outcome.into_iter().for_each(|outcome| self.report(from, client, number, outcome));
     }
 
+    /// What the monotonic clock of this process shows, if the process still runs.
+    fn local_us(&mut self, (host, life): End) -> Option<u64> {
+        self.process_at(host, life)?;
+        let clock = if is_gateway(host) { self.gateways.clock_of(host)? } else { &self.machines[host].clock };
+        Some(clock.local_us(self.now_us()))
+    }
+
     fn end_cut(&mut self, (host, life): End, batch: &Batch) -> BatchOutcome {
         coverage::mark("batch cut short");
-        let is_quick = self.now_us() <= batch.sent_us + HARMLESS_DELAY_US;
+        let is_quick =
+            self.local_us((host, life)).is_some_and(|now_us| now_us <= batch.sent_us + HARMLESS_DELAY_US);
         if let Some(process) = self.process_at(host, life) {
             let harmless =
                 batch.unanswered.iter().filter(|(origin, _)| is_quick || batch.answered == Some(*origin));

@@ -2,7 +2,7 @@
 //!
 //! * One connection to a live leader is reset, whether it is idle, carries a batch or waits for a job.
 //! * A *poison* command kills each leader that executes it. The command may kill two leaders, but never a third. Once a
-//!   dying leader has reported the command to the forwarding node, the command must kill no further leader (P16).
+//!   dying leader has reported the command to the forwarding node, the command must not be sent again (P16).
 //! * Clients have timeouts that are shorter than a failover. `redis/forwarding.rs` checks what happens to their
 //!   commands.
 
@@ -12,8 +12,9 @@ use crate::features::Feature;
 use crate::network::Host;
 use crate::plan::Plan;
 use crate::random::Random;
+use crate::redis::{Request, Step};
 use crate::simulation::{Event, Simulation};
-use redisraft::link::Culprit;
+use redisraft::link::{Culprit, Forward};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many leaders a command may kill, if they die without reporting the command.
@@ -68,6 +69,19 @@ impl ForwardingFaults {
     pub fn new(seed: u64) -> ForwardingFaults {
         ForwardingFaults { random: Random::new(seed, 501), victims: BTreeMap::new(), blamed: BTreeSet::new() }
     }
+
+    /// Asserts that a batch has no blamed command. A blamed command may still be executed: a former leader whose main
+    /// thread has stalled can have an earlier batch in its socket.
+    pub fn judge_batch(&self, batch: &Forward) {
+        for command in &batch.commands {
+            if let Step::Poison { value, .. } = Request::decode(command).step {
+                assert!(
+                    !self.blamed.contains(&value),
+                    "P16: poison command {value} is blamed, and sent again"
+                );
+            }
+        }
+    }
 }
 
 impl Simulation {
@@ -95,10 +109,6 @@ impl Simulation {
     /// The leader on this machine has executed the poison command with the number `value`.
     pub fn die_of_poison(&mut self, host: Host, connection: u64, value: u64, culprit: Option<Culprit>) {
         log::info!("dies of poison command {value}");
-        assert!(
-            !self.forwarding_faults.blamed.contains(&value),
-            "P16: poison command {value} is blamed, and sent again"
-        );
         let victims = self.forwarding_faults.victims.entry(value).or_default();
         *victims += 1;
         assert!(*victims <= MAX_VICTIMS, "P16: poison command {value} has killed {victims} leaders");
