@@ -162,6 +162,10 @@ impl Facts {
                 _ => {}
             }
         }
+        // A node that takes no backups reports nothing else about backups, as in `to_text`.
+        if facts.backup.interval_secs == 0 {
+            facts.backup = BackupFacts::default();
+        }
         Some(facts)
     }
 }
@@ -195,13 +199,12 @@ mod tests {
     use crate::model::restore_point::PointName;
     use crate::model::status::outlook::Shortages;
 
-    #[test]
-    fn facts_come_back_as_they_were() {
+    fn all_facts() -> Facts {
         let server = Some("valkey 8.1.1".parse().expect("a server"));
         let trouble = "DB index is out of range: set databases 32 – as the others have".to_string();
         let gateway =
             |server| GatewayFacts { address: "[::1]:7".into(), module: "0.5.0".into(), server, clients: 9 };
-        let facts = Facts {
+        Facts {
             server,
             module: "0.1.0".into(),
             applied: u64::MAX,
@@ -228,7 +231,23 @@ mod tests {
             },
             gateways: Arc::new(Gateways { listed: vec![gateway(server), gateway(None)], unlisted: 3 }),
             timings: Some(Arc::default()),
-        };
+        }
+    }
+
+    #[test]
+    fn any_two_lines_decode_to_facts_that_survive_encoding() {
+        let text = all_facts().to_text();
+        for first in text.lines() {
+            for second in text.lines() {
+                let facts = Facts::from_text(&format!("{first}\n{second}")).expect("facts");
+                assert_eq!(Facts::from_text(&facts.to_text()), Some(facts), "{first} and {second}");
+            }
+        }
+    }
+
+    #[test]
+    fn facts_come_back_as_they_were() {
+        let facts = all_facts();
         assert!(!facts.to_text().contains("\npriority="), "release 0.3 would prefer it");
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
         assert_eq!(Facts::from_text(&Facts::default().to_text()), Some(Facts::default()));
