@@ -30,7 +30,7 @@ pub type End = (Host, u64);
 struct Batch {
     number: u64,
     tag: Option<Tag>,
-    /// On the clock of the forwarding node.
+    /// When the batch was sent, by the forwarding node's own clock.
     sent_us: u64,
     /// The origins and numbers of the requests without a reply.
     unanswered: VecDeque<(u64, u64)>,
@@ -266,7 +266,7 @@ impl Simulation {
         outcome.into_iter().for_each(|outcome| self.report(from, client, number, outcome));
     }
 
-    /// What the monotonic clock of this process shows, if the process still runs.
+    /// Returns the current time by the clock of the given node or gateway, or `None` if its process has ended.
     fn local_us(&mut self, (host, life): End) -> Option<u64> {
         self.process_at(host, life)?;
         let clock = if is_gateway(host) { self.gateways.clock_of(host)? } else { &self.machines[host].clock };

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn any_two_lines_decode_to_facts_that_survive_encoding() {
+    fn facts_decoded_from_any_two_lines_are_unchanged_by_a_round_trip() {
         let text = all_facts().to_text();
         for first in text.lines() {
             for second in text.lines() {
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_come_back_as_they_were() {
+    fn decoding_returns_the_facts_that_were_encoded() {
         let facts = all_facts();
         assert!(!facts.to_text().contains("\npriority="), "release 0.3 would prefer it");
         assert_eq!(Facts::from_text(&facts.to_text()), Some(facts.clone()));
