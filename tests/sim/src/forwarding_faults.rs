@@ -72,7 +72,7 @@ impl ForwardingFaults {
 
     /// Asserts that a batch has no blamed command. A blamed command may still be executed: a former leader whose main
     /// thread has stalled can have an earlier batch in its socket.
-    pub fn judge_batch(&self, batch: &Forward) {
+    pub fn assert_none_is_blamed(&self, batch: &Forward) {
         for command in &batch.commands {
             if let Step::Poison { value, .. } = Request::decode(command).step {
                 assert!(
