@@ -4,7 +4,7 @@
 #   scripts/release.sh STEP ..     runs these steps; a pattern such as 'matrix-*' names several
 #   scripts/release.sh --status    runs nothing, and fails if a step is due
 # FIRST_SEED=N repeats the first seed of a search that has failed, to show the mend.
-# No step takes more than an hour on two cores. The output of each is in target/release-logs/.
+# The output of each step is in target/release-logs/.
 set -euo pipefail
 FOR_TESTS=1
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
