@@ -181,7 +181,12 @@ fn a_reader_goes_on_from_a_dump_keeps_its_log_and_notices_another_history() {
     let lines = [600_000, 600_000, 600_000, 5 << 20].map(|bytes| format!("SET k {}", "v".repeat(bytes)));
     lines.iter().for_each(|line| assert!(writer.run(line).is_ok()));
     assert!(writer.run("RAFT.DEBUG COMPACT").is_ok());
-    let (mut next, mut read) = changes(&mut reader, &first.to_string());
+    // A reply also ends before an entry that the disk has not yet delivered.
+    let (mut next, mut read) = (first, Vec::new());
+    wait_for("a reply of about a megabyte", PATIENCE, || {
+        (next, read) = changes(&mut reader, &first.to_string());
+        read.len() != 1
+    });
     assert_eq!(read.len(), 2, "about a megabyte");
     while read.len() < lines.len() {
         let page = changes(&mut reader, &next.to_string());
