@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nix::sys::signal::{kill, Signal};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use cluster::damage::raftlog_tool;
 use cluster::load::{noise, Load};
@@ -191,9 +190,32 @@ fn crash(cluster: &mut Cluster, traffic: &Traffic, node: usize, way: &str, begin
     cluster.calm();
 }
 
-fn send(cluster: &mut Cluster, node: usize, signal: Signal) {
-    let pid = cluster.server(node).pid().expect("a running server");
-    kill(Pid::from_raw(pid), signal).expect("a signal to a child");
+/// Signals a thread of a server, or its main thread. The thread must be outside the allocator, or else the report would
+/// wait for the allocator's lock, and would not be whole.
+fn send(server: &mut Server, thread: Option<&str>, signal: Signal) {
+    const OF_ALLOCATOR: [libc::c_long; 6] = [
+        libc::SYS_brk,
+        libc::SYS_mmap,
+        libc::SYS_mremap,
+        libc::SYS_munmap,
+        libc::SYS_mprotect,
+        libc::SYS_madvise,
+    ];
+    let process = server.pid().expect("a running server");
+    let thread = thread.map_or(process, |name| thread_of(process, name));
+    wait_for("a system call of the thread", PATIENCE, || {
+        server.pause();
+        // The file begins with -1 if the thread has stopped outside a system call.
+        let call = fs::read_to_string(format!("/proc/{process}/task/{thread}/syscall")).expect("its state");
+        let call = call.split(' ').next().and_then(|number| number.parse().ok());
+        let is_outside = call.is_some_and(|call| call >= 0 && !OF_ALLOCATOR.contains(&call));
+        if is_outside {
+            // SAFETY: a signal to a thread of a child.
+            assert_eq!(unsafe { libc::syscall(libc::SYS_tgkill, process, thread, signal as libc::c_int) }, 0);
+        }
+        server.resume();
+        is_outside
+    });
 }
 
 #[test]
@@ -205,7 +227,9 @@ fn a_signal_ends_a_node_at_once_and_leaves_its_log_whole() {
     for round in 0..if full_run() { 30 } else { 4 } {
         let signal = [Signal::SIGSEGV, Signal::SIGABRT][round % 2];
         let node = if round % 4 < 2 { cluster.follower() } else { cluster.leader() };
-        crash(&mut cluster, &traffic, node, signal.as_str(), |cluster| send(cluster, node, signal));
+        crash(&mut cluster, &traffic, node, signal.as_str(), |cluster| {
+            send(cluster.server(node), None, signal)
+        });
     }
     traffic.end(&mut cluster);
 }
@@ -246,14 +270,85 @@ fn a_thread_of_the_node_that_crashes_takes_the_others_with_it() {
     for thread in ["raft", "raft-log-sync"] {
         let node = cluster.leader();
         crash(&mut cluster, &traffic, node, thread, |cluster| {
-            let process = cluster.server(node).pid().expect("a running server");
-            let thread = thread_of(process, thread);
-            // SAFETY: a signal to a thread of a child.
-            let sent = unsafe { libc::syscall(libc::SYS_tgkill, process, thread, libc::SIGSEGV) };
-            assert_eq!(sent, 0);
+            send(cluster.server(node), Some(thread), Signal::SIGSEGV)
         });
     }
     traffic.end(&mut cluster);
+}
+
+/// Crashes while it holds a lock that the report needs, like an allocator that finds its heap corrupted.
+const LOCKING_MODULE: &str = r#"
+#include <pthread.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
+static int (*fork_server)(void *, void *);
+static int (*reply)(void *, long long);
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static void info(void *ctx, int for_crash_report) {
+    pthread_mutex_lock(&lock);
+    pthread_mutex_unlock(&lock);
+}
+static int crash(void *ctx, void **argv, int argc) {
+    pthread_mutex_lock(&lock);
+    abort();
+}
+static int crash_child(void *ctx, void **argv, int argc) {
+    int child = fork_server(0, 0);
+    if (child != 0) return reply(ctx, child);
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    return crash(ctx, argv, argc);
+}
+int RedisModule_OnLoad(void **ctx, void **argv, int argc) {
+    int (*api)(const char *, void *) = (int (*)(const char *, void *))ctx[0];
+    void (*set_attributes)(void *, const char *, int, int);
+    int (*register_info)(void *, void *);
+    int (*create_command)(void *, const char *, void *, const char *, int, int, int);
+    api("RedisModule_SetModuleAttribs", &set_attributes);
+    api("RedisModule_RegisterInfoFunc", &register_info);
+    api("RedisModule_Fork", &fork_server);
+    api("RedisModule_ReplyWithLongLong", &reply);
+    api("RedisModule_CreateCommand", &create_command);
+    set_attributes(ctx, "locking", 1, 1);
+    return create_command(ctx, "locking.crash", crash, "", 0, 0, 0) ||
+           create_command(ctx, "locking.crashchild", crash_child, "", 0, 0, 0) || register_info(ctx, info);
+}
+"#;
+
+/// Both cases are in one test, so that they share the wait for the deadline.
+#[test]
+fn a_server_or_its_child_is_aborted_if_the_crash_report_hangs() {
+    let _serial = serial(LIMIT);
+    let home = tempfile::tempdir().expect("a directory");
+    let library = compile_library(home.path(), "locking", LOCKING_MODULE);
+    let server_arguments = Some(format!("--loadmodule {}", library.display()));
+    let options = Options { size: 1, server_arguments, ..Options::default() };
+    let [mut crashed, mut parent] = [(); 2].map(|()| Cluster::start_with(&options));
+    for cluster in [&mut crashed, &mut parent] {
+        cluster.serving_leader();
+        assert!(cluster.connect(0).run("SET key value").is_ok());
+    }
+    assert!(crashed.connect(0).call(&["LOCKING.CRASH"]).is_err());
+    let child = parent.connect(0).run("LOCKING.CRASHCHILD").integer();
+    assert!(child > 0);
+
+    wait_for("the end of the server and of the child", seconds(60) + PATIENCE, || {
+        crashed.server(0).has_exited() && !Path::new(&format!("/proc/{child}")).exists()
+    });
+    assert_eq!(crashed.server(0).wait_exit(), None, "a signal ends it, which allows a core dump");
+    for cluster in [&mut crashed, &mut parent] {
+        let text = cluster.server(0).log_text();
+        assert!(
+            text.contains("the crash report has not finished") && !text.contains("BUG REPORT END"),
+            "{text}"
+        );
+    }
+    crashed.restart(0);
+    for cluster in [&mut crashed, &mut parent] {
+        cluster.serving_leader();
+        assert_eq!(cluster.connect(0).run("GET key").text(), "value");
+        assert!(cluster.connect(0).run("RAFT.DEBUG COMPACT").is_ok());
+    }
 }
 
 /// Whether the process has a handler for a signal.

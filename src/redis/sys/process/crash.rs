@@ -16,7 +16,7 @@
 use crate::halt;
 use crate::redis::sys::internals::{function, symbols};
 use crate::redis::sys::output::blame;
-use crate::redis::sys::process::{open_files, signals};
+use crate::redis::sys::process::{crash_deadline, open_files, signals};
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 use std::sync::OnceLock;
@@ -119,8 +119,9 @@ unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context
 }
 
 /// Stops the node's threads and shuts down all connections. Uses only atomics and system calls, because it runs in a
-/// signal handler on the thread that crashed.
+/// signal handler on the thread that crashed. In a forked child it only starts the deadline.
 pub(in crate::redis::sys) fn stop_node() {
+    crash_deadline::start();
     if std::process::id() != PROCESS.load(Ordering::SeqCst) || !halt::begin_crash() {
         return;
     }

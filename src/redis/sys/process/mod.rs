@@ -2,6 +2,7 @@
 
 pub mod child;
 pub mod crash;
+mod crash_deadline;
 pub mod forks;
 mod open_files;
 pub mod signals;
