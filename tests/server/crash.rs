@@ -190,10 +190,10 @@ fn crash(cluster: &mut Cluster, traffic: &Traffic, node: usize, way: &str, begin
     cluster.calm();
 }
 
-/// Signals a thread of a server, or its main thread. The thread must be outside the allocator, or else the report would
-/// wait for the allocator's lock, and would not be whole.
-fn send(server: &mut Server, thread: Option<&str>, signal: Signal) {
-    const OF_ALLOCATOR: [libc::c_long; 6] = [
+/// Whether a stopped thread is surely outside the allocator: in the module's own code, or in a system call that
+/// allocators do not make.
+fn is_outside_allocator(process: i32, thread: i32) -> bool {
+    const ALLOCATOR_CALLS: [libc::c_long; 6] = [
         libc::SYS_brk,
         libc::SYS_mmap,
         libc::SYS_mremap,
@@ -201,14 +201,29 @@ fn send(server: &mut Server, thread: Option<&str>, signal: Signal) {
         libc::SYS_mprotect,
         libc::SYS_madvise,
     ];
+    let read = |file: &str| fs::read_to_string(format!("/proc/{process}/task/{thread}/{file}")).expect(file);
+    let address = |text: &str| u64::from_str_radix(text.trim_start_matches("0x"), 16).expect("an address");
+    match read("syscall").split_whitespace().collect::<Vec<_>>()[..] {
+        ["-1", _stack, instruction] => {
+            read("maps").lines().filter(|line| line.contains("redisraft")).any(|line| {
+                let mut bounds = line.split(['-', ' ']).map(address);
+                let (start, end) = bounds.next().zip(bounds.next()).expect("a range of addresses");
+                (start..end).contains(&address(instruction))
+            })
+        }
+        [call, _, ..] => !ALLOCATOR_CALLS.contains(&call.parse().expect("the number of a system call")),
+        _ => false, // The thread has not stopped yet.
+    }
+}
+
+/// Signals the named thread of a server, or its main thread. A signal inside the allocator would make the crash report
+/// hang, so this function waits for another moment.
+fn send(server: &mut Server, thread: Option<&str>, signal: Signal) {
     let process = server.pid().expect("a running server");
     let thread = thread.map_or(process, |name| thread_of(process, name));
-    wait_for("a system call of the thread", PATIENCE, || {
+    wait_for("the thread to be outside the allocator", PATIENCE, || {
         server.pause();
-        // The file begins with -1 if the thread has stopped outside a system call.
-        let call = fs::read_to_string(format!("/proc/{process}/task/{thread}/syscall")).expect("its state");
-        let call = call.split(' ').next().and_then(|number| number.parse().ok());
-        let is_outside = call.is_some_and(|call| call >= 0 && !OF_ALLOCATOR.contains(&call));
+        let is_outside = is_outside_allocator(process, thread);
         if is_outside {
             // SAFETY: a signal to a thread of a child.
             assert_eq!(unsafe { libc::syscall(libc::SYS_tgkill, process, thread, signal as libc::c_int) }, 0);
@@ -276,7 +291,8 @@ fn a_thread_of_the_node_that_crashes_takes_the_others_with_it() {
     traffic.end(&mut cluster);
 }
 
-/// Crashes while it holds a lock that the report needs, like an allocator that finds its heap corrupted.
+/// A module that aborts while it holds a lock which the crash report needs. `malloc` does the same when it finds the
+/// heap corrupted.
 const LOCKING_MODULE: &str = r#"
 #include <pthread.h>
 #include <signal.h>
@@ -315,7 +331,8 @@ int RedisModule_OnLoad(void **ctx, void **argv, int argc) {
 }
 "#;
 
-/// Both cases are in one test, so that they share the wait for the deadline.
+/// One server crashes, and so does the forked child of another. A single test covers both, so that the suite waits
+/// only once for the 60 s until the abort.
 #[test]
 fn a_server_or_its_child_is_aborted_if_the_crash_report_hangs() {
     let _serial = serial(LIMIT);
