@@ -6,15 +6,15 @@
 
 use std::ffi::c_int;
 
-/// A report takes seconds at most, because the module turns the server's memory test off.
+/// How long a crash report may take. Its slow part, the test of all memory, is turned off by the module.
 const REPORT_SECONDS: libc::time_t = 60;
 const MESSAGE: &[u8] = b"redis-raft: the crash report has not finished in 60 s, so this process is aborted\n";
 /// No server uses this signal, whereas `SIGALRM` belongs to the server's watchdog. `SIGKILL` would cut a long core dump
 /// short, and a timer cannot deliver it to process 1 of a container.
 const SIGNAL: c_int = libc::SIGVTALRM;
 
-/// Starts a timer; the first one ends the process. Uses only system calls, because an older glibc allocates in its
-/// `timer_create`.
+/// Starts a timer that aborts the process after [`REPORT_SECONDS`]. A later call does not postpone the abort. Uses raw
+/// system calls, because the `timer_create` of an older glibc allocates memory.
 pub(super) fn start() {
     // SAFETY: the calls read and write plain local structures, which are valid when zeroed. The handler is
     // async-signal-safe.
@@ -37,8 +37,10 @@ pub(super) fn start() {
     }
 }
 
+/// Says on standard error why the process ends, and aborts it.
+///
 /// # Safety
-/// This ends the process.
+/// Only the kernel may call this, as the handler of [`SIGNAL`].
 unsafe extern "C" fn on_deadline(_: c_int) {
     // Writing to a full pipe must not hold up the end.
     let mut output = libc::pollfd { fd: libc::STDERR_FILENO, events: libc::POLLOUT, revents: 0 };
