@@ -11,10 +11,13 @@ use std::collections::BTreeSet;
 
 const ALL_KEYS: &str = "invalidate (nil)";
 
+fn one_member() -> Cluster {
+    forwarding(Options { size: 1, module_arguments: CALM.map(String::from).into(), ..Options::default() })
+}
+
 /// One member, and its gateway.
 fn small_cluster() -> (Cluster, Server) {
-    let module_arguments = CALM.map(String::from).into();
-    let cluster = forwarding(Options { size: 1, module_arguments, ..Options::default() });
+    let cluster = one_member();
     let gateway = ready(setup(&cluster.ports()));
     (cluster, gateway)
 }
@@ -207,16 +210,26 @@ fn first_clients_of_a_gateway_change_its_own_users_and_settings_if_none_are_shar
     assert_eq!(client.run("GET key"), Value::Nil);
 }
 
+/// A write that is sent too early would race with the gateway's request for events. The write is sure to win that race
+/// if its connection is open already, and the leader is paused until both have been sent.
 #[test]
 fn first_subscriber_gets_the_event_of_a_write_pipelined_after_its_subscribe() {
     let _serial = serial(seconds(120));
-    let (_cluster, gateway) = small_cluster();
+    let mut cluster = one_member();
+    let gateway = ready(setup(&cluster.ports()).module_argument("leader-wait-ms=60000"));
     let mut client = gateway.connect();
     client.run("HELLO 3");
     assert!(client.run("CONFIG SET notify-keyspace-events E$").is_ok());
-    let received = transcript(&mut client, "SUBSCRIBE __keyevent@0__:set;SET k v");
-    let event = "message __keyevent@0__:set k";
-    assert!(received.contains(event) || client.receive().unwrap().text() == event, "{received:?}");
+    assert!(client.run("SET connection open").is_ok());
+
+    cluster.server(0).pause();
+    client.send_raw(b"SUBSCRIBE __keyevent@0__:set\r\nSET k v\r\n").unwrap();
+    wait_for("the write to wait", PATIENCE, || gateway.field("raft_proxy_outstanding_reqs") == "1");
+    cluster.server(0).resume();
+
+    assert_eq!(client.receive().unwrap().text(), "subscribe __keyevent@0__:set 1");
+    let received = BTreeSet::from([(); 2].map(|()| client.receive().unwrap().text()));
+    assert_eq!(received, ["OK", "message __keyevent@0__:set k"].map(String::from).into());
 }
 
 #[test]
