@@ -25,14 +25,18 @@ fn on_valkey(test: impl Fn(&mut Cluster)) {
 
 fn on_server(server: Option<PathBuf>, test: impl Fn(&mut Cluster)) {
     let _serial = serial(seconds(240));
+    test(&mut Cluster::start_with(&with_threads(server)));
+}
+
+fn with_threads(server: Option<PathBuf>) -> Options {
     let module_arguments = [&CALM[..], &["main-stall-limit=0", "follower-proxy=yes"]].concat();
-    test(&mut Cluster::start_with(&Options {
+    Options {
         proxied: true,
         server,
         io_threads: Some(3),
         module_arguments: module_arguments.into_iter().map(str::to_owned).collect(),
         ..Options::default()
-    }));
+    }
 }
 
 fn assert_threads_have_worked(cluster: &Cluster, node: usize) {
@@ -173,20 +177,35 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
 }
 
 /// Valkey forgets a command that a thread parses while its client is protected, as the master is during a step of the self-test.
+///
+/// That step meets a read of the feed only by chance. So each restart replays a long log, which keeps the feed busy, and
+/// a Unix socket makes the self-test run a second time.
 #[test]
 fn unchecked_server_tests_itself_while_a_thread_reads_the_feed() {
-    on_server(Some(fetched_server("valkey-unchecked")), |cluster| {
-        let (load, follower) = (Load::start(&cluster.ports(), 2), cluster.follower());
-        for _ in 0..5 {
-            cluster.kill(follower);
-            load.wait_for_more(20);
-            cluster.restart(follower);
-            wait_for("the self-test", PATIENCE, || {
-                cluster.field(follower, "raft_self_test").starts_with("passed")
-            });
-        }
-        cluster.verify_on_all_nodes(&load.stop());
+    const REPLAYED: usize = 50_000;
+    let _serial = serial(seconds(360));
+    let mut cluster = Cluster::start_with(&Options {
+        server_arguments: Some("--unixsocket socket".into()),
+        ..with_threads(Some(fetched_server("valkey-unchecked")))
     });
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut writer = cluster.connect(leader);
+    writer.send_raw(&encode(&["SET", "replayed", "x"]).repeat(REPLAYED)).expect("sent");
+    for _ in 0..REPLAYED {
+        assert!(writer.receive().expect("a reply").is_ok());
+    }
+    let load = Load::start(&cluster.ports(), 2);
+    for _ in 0..8 {
+        cluster.kill(follower);
+        load.wait_for_more(20);
+        let committed = cluster.number(leader, "raft_commit_index");
+        cluster.restart(follower);
+        wait_for("the self-test and the replay", PATIENCE, || {
+            cluster.field(follower, "raft_self_test").starts_with("passed")
+                && cluster.number(follower, "raft_last_applied_index") >= committed
+        });
+    }
+    cluster.verify_on_all_nodes(&load.stop());
 }
 
 /// Valkey 9 would panic when it prefetches the key that the second command lacks. `CONFIG SET` makes it begin to prefetch anew.
