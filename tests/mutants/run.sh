@@ -189,7 +189,10 @@ by_test() {
     local status=0
     run_test "$1" >"$log" 2>&1 || status=$?
     case "$status" in
-        0) echo "SURVIVED $(grep -c '^test .* ok$' "$log") tests" && false ;;
+        0)
+            grep -m1 -o 'SKIPPED .*' "$log" || echo "SURVIVED $(grep -c '^test .* ok$' "$log") tests"
+            false
+            ;;
         101) echo "found by $(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log" | head -1): $(first_panic)" ;;
         *) echo "the test did not end, see $log" && false ;;
     esac
