@@ -176,14 +176,15 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
     });
 }
 
-/// Valkey forgets a command that a thread parses while its client is protected, as the master is during a step of the self-test.
+/// One step of the self-test marks the feed's client as protected. If an I/O thread is parsing a command of that client
+/// just then, Valkey forgets the command and crashes at the next one.
 ///
-/// That step meets a read of the feed only by chance. So each restart replays a long log, which keeps the feed busy, and
-/// a Unix socket makes the self-test run a second time.
+/// The two coincide only by chance. To raise the odds, each restart replays a long log, which keeps the feed busy. The
+/// server also listens on a Unix socket, because the self-test repeats its steps for each type of listener.
 #[test]
 fn unchecked_server_tests_itself_while_a_thread_reads_the_feed() {
     const REPLAYED: usize = 50_000;
-    let _serial = serial(seconds(360));
+    let _serial = serial(seconds(240));
     let mut cluster = Cluster::start_with(&Options {
         server_arguments: Some("--unixsocket socket".into()),
         ..with_threads(Some(fetched_server("valkey-unchecked")))
