@@ -29,8 +29,10 @@ type Key = (u32, Vec<u8>);
 
 /// First bytes of a dump.
 pub const RDB_HEAD: &[u8] = b"REDIS0009";
-pub const TEXT_TAG: u8 = 1;
-const LIST_TAG: u8 = 2;
+/// The types that RDB has for a string and a list. A restore compares the dumps of these types byte by byte. It would
+/// parse a dump with the type of a set or a hash, and these dumps do not have that format.
+pub const TEXT_TAG: u8 = 0;
+const LIST_TAG: u8 = 1;
 /// The label of a backup begins so, and only the end follows it.
 const LABEL_TAG: u8 = 0xfa;
 const END_TAG: u8 = 0xff;
