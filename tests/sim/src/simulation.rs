@@ -348,7 +348,9 @@ impl Simulation {
             let Some(event) = self.queue.next(end_us) else { return };
             assert!(
                 self.queue.scheduled() < MAX_EVENTS,
-                "{MAX_EVENTS} events: something goes round in circles"
+                "{MAX_EVENTS} events after {} ms, with {} committed entries: something goes round in circles",
+                self.now_us() / 1000,
+                self.judge.committed()
             );
             trace::set_time(self.queue.now_us());
             self.dispatch(event);
