@@ -17,6 +17,9 @@ pub const SUBSCRIBER: u64 = 1 << 30;
 const CHANNEL: &[u8] = b"news";
 /// Of a thousand turns of a leader, so many bring a plain `PUBLISH`.
 const PUBLISH_PER_MILLE: u64 = 30;
+/// The publisher waits while the subscriber is further behind. Tight bounds pass a few bytes for each round trip, so a
+/// leader with many turns would otherwise build a backlog that takes minutes to drain.
+const MAX_BACKLOG_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub struct Subscriber {
@@ -101,8 +104,8 @@ impl Server {
             self.gate.hold(client(SUBSCRIBER), Shows::Nothing, &[], || false);
             self.gate.listen(client(SUBSCRIBER), Hears::Messages);
         }
-        let is_paused = self.is_paused() || self.pause.is_some();
-        if self.gate.admits() == Admits::All && !is_paused && self.is_disturbed(PUBLISH_PER_MILLE) {
+        let waits = subscriber.backlog() > MAX_BACKLOG_BYTES || self.is_paused() || self.pause.is_some();
+        if self.gate.admits() == Admits::All && !waits && self.is_disturbed(PUBLISH_PER_MILLE) {
             let payload = format!("plain {}", turn.now_us).into_bytes();
             let message = Message { origin: Origin::Publish, channel: CHANNEL, payload: &payload };
             self.gate.vouch_for(message, self.stream.offset);
