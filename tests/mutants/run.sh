@@ -43,9 +43,17 @@ promises_with_a_mutant() {
     sed -n 's/^Promise: //p' "$here"/*.patch | tr ' ' '\n' | sort -u
 }
 
-# Whether the last word of a patch's `Test:` can match the name of a test or of its module, and its modules exist.
+# Prints each module as `::MODULE` and as `PARENT::MODULE`. Its parent is its file, or an inline module above it.
+modules() {
+    git -C "$root" grep --untracked -oE '\bmod \w+( \{)?' -- '*.rs' | awk -F'[: ]' '
+        $1 != file { file = $1; parents = $1; sub(/(\/mod)?\.rs$/, "", parents); sub(/.*\//, "", parents) }
+        { print "::" $3; for (n = split(parents, names, " "); n; n--) print names[n] "::" $3 }
+        $4 == "{" { parents = parents " " $3 }'
+}
+
+# Whether the last word of a patch's `Test:` can match the name of a test or of its module, and its path exists.
 names_a_test() {
-    local test filter path module start='' places=("$root/src" "$root/crates" "$root/tests/sim/src")
+    local test filter path module parent='' start='' places=("$root/src" "$root/crates" "$root/tests/sim/src")
     test="$(header "$1" Test)"
     [[ "$test" =~ --(lib|test\ [^ ]+)\ ([^ ]+)$ ]] || return 0
     filter="${BASH_REMATCH[2]%::}"
@@ -53,13 +61,16 @@ names_a_test() {
     [[ "$filter" == *::* ]] || start='\w*'
     read -ra path <<<"${filter//::/ }"
     for module in "${path[@]::${#path[@]}-1}"; do
-        grep -rqE --include='*.rs' "mod $module\b" "${places[@]}" || return
+        [ -n "${declared[$parent::$module]:-}" ] || return
+        parent="$module"
     done
     grep -rqE --include='*.rs' "(fn|mod) $start${filter##*::}" "${places[@]}"
 }
 
 check() {
-    local name problems
+    local name module problems
+    local -A declared=()
+    for module in $(modules); do declared[$module]=1; done
     problems="$(
         for name in "${names[@]}"; do
             head -1 "$here/$name.patch" | grep -Eq '^(Seeds: [0-9]+|Test: .+)$' ||
