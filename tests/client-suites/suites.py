@@ -86,6 +86,9 @@ class GoRedis:
         ("search", "search"),
     )
     program = TARGET / f"{name}-{version}.test"
+    # This test of `commands` ends with FUNCTION KILL. Even a plain server answers OK before the function has ended, so the
+    # next test could get BUSY.
+    runs_last = "Shows function stats"
 
     def lacks(self):
         return None if shutil.which("go") else "Go 1.26"
@@ -100,11 +103,18 @@ class GoRedis:
 
     def run(self, unit, directory, server_version):
         """Returns whether each test that was not skipped has passed."""
+        # The dialer's tests dial other addresses, and no server.
+        choice = f"-ginkgo.skip=Dialer connection timeouts|{self.runs_last}"
+        results = self.run_chosen(unit, choice, directory, server_version)
+        if unit == "commands":
+            (directory / "last").mkdir(exist_ok=True)
+            results |= self.run_chosen(unit, f"-ginkgo.focus={self.runs_last}", directory / "last", server_version)
+        return results
+
+    def run_chosen(self, unit: str, choice: str, directory: Path, server_version: str) -> dict[str, bool]:
         report = directory / "report.json"
         command = [self.program, "-test.run=^TestGinkgoSuite$", "-ginkgo.seed=1", "-ginkgo.no-color"]
-        command += [f"-ginkgo.json-report={report}", f"-ginkgo.focus-file=/{unit}_test.go$"]
-        # These dial other addresses, and no server.
-        command += ["-ginkgo.skip=Dialer connection timeouts"]
+        command += [f"-ginkgo.json-report={report}", f"-ginkgo.focus-file=/{unit}_test.go$", choice]
         # With RE_CLUSTER the suite expects one server, and no Sentinels or Redis Cluster beside it.
         run_tests(command, directory, {"RE_CLUSTER": "true", "REDIS_VERSION": server_version}, directory / "tests.log")
         results = {}
