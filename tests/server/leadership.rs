@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::forwarding::{receive_all, send_all};
+use cluster::hand_over::is_handed_over;
 use cluster::history::Recorder;
 use cluster::strict::{verify, without_errors, Manner, Strict};
 use cluster::{can_mount, encode, fault_rounds, millis, require, seconds, serial, slow_script, wait_for};
@@ -14,11 +15,6 @@ const ALL: [Manner; 5] = [Manner::Plain, Manner::Plain, Manner::Cluster, Manner:
 fn transfer(cluster: &Cluster, leader: usize, target: Option<u64>) -> Value {
     let command = target.map_or("RAFT.TRANSFER_LEADER".into(), |id| format!("RAFT.TRANSFER_LEADER {id}"));
     cluster.connect(leader).run(&command)
-}
-
-/// The leader waits only half a second for the word of its successor, whose election takes two syncs.
-fn is_handed_over(reply: &Value) -> bool {
-    reply.is_ok() || reply.text().contains("no successor is known yet")
 }
 
 /// Hands over, and tells how many attempts were given up before: clients are not kept waiting for longer than 1.5 s

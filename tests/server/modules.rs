@@ -1,6 +1,7 @@
 //! Other modules keep the guarantees. `tests/other-module/` stands in for those that Redis and Valkey ship.
 
 use crate::digest::slices::{counters, wait_for_agreement};
+use cluster::hand_over::{in_time, until_in_time};
 use cluster::{
     require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE,
 };
@@ -295,22 +296,25 @@ fn send_stuck(cluster: &Cluster, node: usize, first: &str, line: &str) -> Connec
 #[test]
 fn a_read_on_a_thread_starts_over_when_its_node_changes_role() {
     let _serial = serial(seconds(120));
-    let mut cluster = start();
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    require!(has_threads(&cluster), "commands that wait for a thread");
-    assert!(cluster.connect(leader).run("SET k value").is_ok());
-    let mut at_leader = send_stuck(&cluster, leader, "PING", "OTHER.BLOCKGET k");
-    let mut at_follower = send_stuck(&cluster, follower, "READONLY", "OTHER.BLOCKGET k");
-    assert!(cluster.connect(leader).run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))).is_ok());
-    let reply = at_leader.receive().expect("a reply");
-    assert!(reply.is_error("MOVED "), "{reply}");
-    assert_eq!(at_follower.receive().expect("a reply").text(), "value");
-    // The first results go to nobody.
-    for (node, connection) in [(leader, &mut at_leader), (follower, &mut at_follower)] {
-        assert!(cluster.connect(node).run("OTHER.RESUME").is_ok());
-        wait_for("the thread", PATIENCE, || cluster.connect(node).run("OTHER.SUSPENDED").integer() == 0);
-        assert_eq!(connection.run("ECHO next").text(), "next");
-    }
+    require!(has_threads(&start()), "commands that wait for a thread");
+    until_in_time(|| {
+        let mut cluster = start();
+        let (leader, follower) = (cluster.leader(), cluster.follower());
+        assert!(cluster.connect(leader).run("SET k value").is_ok());
+        let mut at_leader = send_stuck(&cluster, leader, "PING", "OTHER.BLOCKGET k");
+        let mut at_follower = send_stuck(&cluster, follower, "READONLY", "OTHER.BLOCKGET k");
+        in_time(&cluster.connect(leader).run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))))?;
+        let reply = at_leader.receive().expect("a reply");
+        assert!(reply.is_error("MOVED "), "{reply}");
+        assert_eq!(at_follower.receive().expect("a reply").text(), "value");
+        // The first results go to nobody.
+        for (node, connection) in [(leader, &mut at_leader), (follower, &mut at_follower)] {
+            assert!(cluster.connect(node).run("OTHER.RESUME").is_ok());
+            wait_for("the thread", PATIENCE, || cluster.connect(node).run("OTHER.SUSPENDED").integer() == 0);
+            assert_eq!(connection.run("ECHO next").text(), "next");
+        }
+        Ok(())
+    });
 }
 
 #[test]

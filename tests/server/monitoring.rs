@@ -2,6 +2,7 @@
 //! The ignored tests need the programs that `scripts/monitoring.sh` fetches.
 
 use crate::latency::{Stage, NEVER_SLOW};
+use cluster::hand_over::is_handed_over;
 use cluster::load::{noise, Load};
 use cluster::{
     free_port, holds_within, seconds, serial, wait_for, Cluster, Fault, Filler, Options, CALM, PATIENCE,
@@ -247,7 +248,7 @@ fn alerts_fire_when_and_only_when_something_is_wrong() {
         assert_eq!(is_by_node, legend.contains("{{instance}}"), "{query}");
     }
     assert_eq!(COMMON_RULES.iter().find(|rule| prometheus.finds(rule)), None);
-    assert!(cluster.client().run("RAFT.TRANSFER_LEADER").is_ok());
+    assert!(is_handed_over(&cluster.client().run("RAFT.TRANSFER_LEADER")));
     std::thread::sleep(seconds(15));
     assert!(
         !prometheus.finds(r#"count_over_time(ALERTS{alertstate="firing"}[1h])"#),

@@ -299,7 +299,7 @@ fn a_quiet_life_gives_no_reason_for_a_warning() {
     let leader = cluster.leader();
     assert!(cluster.client().run("SET k v").is_ok());
     assert!(cluster.connect(leader).run("RAFT.DEBUG COMPACT").is_ok());
-    assert!(cluster.connect(leader).run("RAFT.TRANSFER_LEADER").is_ok());
+    cluster.transfer_from(leader);
     let followers = [0, 1, 2].into_iter().filter(|node| *node != leader);
     for node in followers.chain([leader]) {
         cluster.server(node).terminate();

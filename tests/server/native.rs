@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 
+use cluster::hand_over::{in_time, until_in_time};
 use cluster::{encode, is_native, millis, parse_info, require, seconds, serial, slow_script, wait_for};
 use cluster::{Cluster, Connection, Options, Value, CALM};
 
@@ -246,24 +247,28 @@ fn a_woken_client_hears_nothing_before_the_commit() {
 fn many_blocked_clients_are_served_in_order_or_sent_to_the_next_leader() {
     const CLIENTS: usize = 560;
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_calm(3);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut waiters: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(leader)).collect();
-    for (number, waiter) in waiters.iter_mut().enumerate() {
-        waiter.send(&["BLPOP", if number % 20 == 0 { "jobs" } else { "never" }, "0"]).expect("sent");
-        if number % 20 == 19 {
-            wait_until_blocked(&cluster, leader, number + 1);
+    until_in_time(|| {
+        let mut cluster = Cluster::start_calm(3);
+        let (leader, follower) = (cluster.leader(), cluster.follower());
+        let mut waiters: Vec<Connection> = (0..CLIENTS).map(|_| cluster.connect(leader)).collect();
+        for (number, waiter) in waiters.iter_mut().enumerate() {
+            waiter.send(&["BLPOP", if number % 20 == 0 { "jobs" } else { "never" }, "0"]).expect("sent");
+            if number % 20 == 19 {
+                wait_until_blocked(&cluster, leader, number + 1);
+            }
         }
-    }
-    let jobs: Vec<String> = (0..CLIENTS).step_by(20).map(|number| number.to_string()).collect();
-    cluster.client().run(&format!("RPUSH jobs {}", jobs.join(" "))).integer();
-    assert!(cluster.client().run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))).is_ok());
-    let moved = format!("MOVED {} 127.0.0.1:{}", redisraft::resp::key_slot(b"never"), cluster.port(follower));
-    for (number, waiter) in waiters.iter_mut().enumerate() {
-        let expected = if number % 20 == 0 { format!("jobs {number}") } else { moved.clone() };
-        assert_eq!(waiter.receive().expect("a reply").text(), expected);
-        assert_eq!(waiter.run("PING").text(), "PONG");
-    }
+        let jobs: Vec<String> = (0..CLIENTS).step_by(20).map(|number| number.to_string()).collect();
+        cluster.client().run(&format!("RPUSH jobs {}", jobs.join(" "))).integer();
+        in_time(&cluster.client().run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))))?;
+        let moved =
+            format!("MOVED {} 127.0.0.1:{}", redisraft::resp::key_slot(b"never"), cluster.port(follower));
+        for (number, waiter) in waiters.iter_mut().enumerate() {
+            let expected = if number % 20 == 0 { format!("jobs {number}") } else { moved.clone() };
+            assert_eq!(waiter.receive().expect("a reply").text(), expected);
+            assert_eq!(waiter.run("PING").text(), "PONG");
+        }
+        Ok(())
+    });
 }
 
 /// `echo INCR n | nc -N host port` does that.

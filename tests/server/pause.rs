@@ -2,6 +2,7 @@
 
 use std::thread::sleep;
 
+use cluster::hand_over::{in_time, is_handed_over, until_in_time};
 use cluster::load::Load;
 use cluster::{
     encode, millis, parse_info, require, seconds, serial, server_name, slow_script, wait_for, PATIENCE,
@@ -131,19 +132,22 @@ fn a_read_behind_a_pause_of_all_clients_waits_for_the_write_that_it_sees() {
 fn a_hand_over_ends_the_pause_and_executes_nothing_that_it_has_postponed() {
     let _serial = serial(seconds(120));
     require!(server_name() != "redis-7.0", "CLIENT PAUSE");
-    let (mut cluster, leader, mut administrator) = start(&[]);
-    let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
-    assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
-    for (client, (form, _)) in clients.iter_mut().zip(WRITES) {
-        match client.receive() {
-            Ok(reply) => assert!(reply.is_error("MOVED "), "{form:?}: {reply}"),
-            Err(error) => assert_eq!(form[0], ["MULTI"], "{error}"),
+    until_in_time(|| {
+        let (mut cluster, leader, mut administrator) = start(&[]);
+        let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
+        in_time(&administrator.run("RAFT.TRANSFER_LEADER"))?;
+        for (client, (form, _)) in clients.iter_mut().zip(WRITES) {
+            match client.receive() {
+                Ok(reply) => assert!(reply.is_error("MOVED "), "{form:?}: {reply}"),
+                Err(error) => assert_eq!(form[0], ["MULTI"], "{error}"),
+            }
         }
-    }
-    assert!(administrator.run("CLIENT PAUSE 10").is_error("ERR not supported"), "it would stop the feed");
-    assert!(cluster.client().run("SET new new").is_ok());
-    cluster.wait_converged();
-    assert_eq!(cluster.local(leader, "DBSIZE").integer(), 2);
+        assert!(administrator.run("CLIENT PAUSE 10").is_error("ERR not supported"), "it would stop the feed");
+        assert!(cluster.client().run("SET new new").is_ok());
+        cluster.wait_converged();
+        assert_eq!(cluster.local(leader, "DBSIZE").integer(), 2);
+        Ok(())
+    });
 }
 
 #[test]
@@ -152,7 +156,7 @@ fn with_forwarding_a_hand_over_ends_the_pause_and_each_postponed_command_is_answ
     require!(server_name() != "redis-7.0", "CLIENT PAUSE");
     let (cluster, leader, mut administrator) = start(&["follower-proxy=yes", "leader-wait-ms=30000"]);
     let mut clients = postpone(&cluster, leader, &mut administrator, &WRITES.map(|(form, _)| form));
-    assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
+    assert!(is_handed_over(&administrator.run("RAFT.TRANSFER_LEADER")));
     for (client, (form, expected)) in clients.iter_mut().zip(WRITES) {
         assert_eq!(client.receive().expect("a reply").text(), expected, "{form:?}");
     }
@@ -219,7 +223,7 @@ fn nothing_is_lost_under_load_amid_pauses_and_hand_overs() {
         let pause = ["CLIENT PAUSE 30 WRITE", "CLIENT PAUSE 30 ALL", "CLIENT PAUSE 600000 WRITE"][round % 3];
         wait_for("a pause", PATIENCE, || administrator.run(pause).is_ok());
         if round % 3 == 2 {
-            assert!(administrator.run("RAFT.TRANSFER_LEADER").is_ok());
+            assert!(is_handed_over(&administrator.run("RAFT.TRANSFER_LEADER")));
         }
     }
     cluster.finish(load);

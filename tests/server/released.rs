@@ -51,7 +51,7 @@ fn multi_on_a_follower_is_redirected_only_for_a_client_that_waits_for_its_reply(
 
     // The commands behind a redirected MULTI must not run without it.
     assert!(client.run("MULTI").is_error("MOVED"));
-    assert!(cluster.connect(leader).run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(follower))).is_ok());
+    cluster.transfer(follower);
     assert!(cluster.client().repeat(&["SET", "other", "1"]).is_ok());
     assert!(client.call(&["INCR", "n"]).is_err());
     assert_eq!(cluster.connect(follower).run("EXISTS n").integer(), 0);

@@ -1,6 +1,7 @@
 //! Nodes that talk TLS, with the certificates of their servers.
 
 use crate::certificates::{settings, text, Authority};
+use cluster::hand_over::is_handed_over;
 use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value, CALM};
 use redisraft::link::TlsFiles;
 use rustls::pki_types::pem::PemObject;
@@ -164,7 +165,7 @@ fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
     let (leader, row) = (&nodes[0].0, format!("port={},", nodes[2].1));
     wait_for("its new address", PATIENCE, || leader.connect().run("INFO raft").text().contains(&row));
     wait_for("health", PATIENCE, || leader.connect().run("RAFT.HEALTH CLUSTER").text() == "healthy");
-    assert!(leader.connect().run("RAFT.TRANSFER_LEADER").is_ok());
+    assert!(is_handed_over(&leader.connect().run("RAFT.TRANSFER_LEADER")));
     nodes[2].0.wait_leading();
     for (server, _) in &nodes {
         assert_eq!(server.connect().run("GET key").text(), "value");

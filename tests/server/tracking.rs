@@ -226,7 +226,7 @@ fn a_cache_that_was_filled_at_the_leader_stays_fresh_after_a_hand_over() {
     let modes = if is_native(&mut writer) { &["BCAST", "", "OPTOUT"][..] } else { &["BCAST"] };
     let mut caches: Vec<Cache> = modes.iter().map(|mode| Cache::open(&cluster, old, mode)).collect();
     caches.iter_mut().for_each(|cache| assert_eq!(cache.data.run("GET k").text(), "old"));
-    assert!(writer.run(&format!("RAFT.TRANSFER_LEADER {}", cluster.id(new))).is_ok());
+    cluster.transfer(new);
     assert!(writer.run("SET k new").is_ok());
     for (cache, mode) in caches.iter_mut().zip(modes) {
         cache.await_invalidation("k");

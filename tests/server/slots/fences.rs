@@ -2,6 +2,7 @@
 
 use super::stage::Stage;
 use super::{expect, says, send, CALL};
+use cluster::hand_over::{in_time, until_in_time};
 use cluster::{encode, is_native, millis, seconds, serial, slow_script, wait_for, Connection, PATIENCE};
 
 const NOT_LOCAL: &str = "ERR Script attempted to access a non local key";
@@ -161,13 +162,19 @@ fn a_fence_ends_the_waits_for_its_keys_and_invalidates_caches() {
     expect(&mut unaffected, "other x", "another slot");
 
     // The next leader has the fence, and the waiters of this one are sent there.
-    let mut waiter = blocked(&stage, leader, "SET other here; SET k new");
-    stage.cluster.wait_blocked(leader, 1);
-    stage.cluster.transfer(follower);
-    stage.leader = follower;
-    expect(&mut waiter, &format!("OK; {}", stage.here("k")), "a hand-over");
-    let mut waiter = blocked(&stage, follower, "SET k new");
-    stage.cluster.wait_blocked(follower, 1);
+    until_in_time(|| {
+        let (old, new) = (stage.leader, stage.follower);
+        let mut waiter = blocked(&stage, old, "SET other here; SET k new");
+        stage.cluster.wait_blocked(old, 1);
+        let reply =
+            stage.cluster.connect(old).run(&format!("RAFT.TRANSFER_LEADER {}", stage.cluster.id(new)));
+        (stage.leader, stage.follower) = (stage.cluster.serving_leader(), old);
+        in_time(&reply)?;
+        expect(&mut waiter, &format!("OK; {}", stage.here("k")), "a hand-over");
+        Ok(())
+    });
+    let mut waiter = blocked(&stage, stage.leader, "SET k new");
+    stage.cluster.wait_blocked(stage.leader, 1);
     stage.end_fence(true);
     expect(&mut waiter, &stage.there("k"), "the next leader");
 }
