@@ -23,6 +23,9 @@ SETTINGS = "election-timeout=20000 main-stall-limit=0 disk-stall-limit=0 log-fsy
 # go-redis sends FUNCTION KILL only once, 1 s into an endless function. The leader accepts no connection until 5 s have passed,
 # so a follower without an idle connection must wait that long. Otherwise the function runs on into the next tests.
 FURTHER_SETTINGS = {("go-redis", "commands", "follower"): "leader-wait-ms=10000"}
+# These tests send FLUSHDB, then begin to track keys, and fail if they hear of that FLUSHDB. A forwarding node's first tracking
+# client may hear of it (docs/forwarding.md), so another client tracks before the tests do.
+NEEDS_EARLIER_TRACKER = {("go-redis", "csc_e2e", "follower")}
 
 
 def call(port, line):
@@ -58,11 +61,20 @@ def form(ports):
     call(PORT, "DBSIZE")
 
 
+def tracking_client() -> socket.socket:
+    connection = socket.create_connection(("127.0.0.1", PORT), timeout=60)
+    connection.sendall(b"CLIENT TRACKING ON\r\n")
+    if (reply := read_reply(connection.makefile("rb"))) != "OK":
+        sys.exit(f"CLIENT TRACKING ON: {reply}")
+    return connection
+
+
 def main(suite, unit, kind, directory):
     if [name for _, name in socket.if_nameindex() if subprocess.check_output(["ip", "link", "show", name, "up"])]:
         sys.exit("this is no new network namespace: use scripts/client-suites.sh")
     subprocess.check_call(["ip", "link", "set", "lo", "up"])
     settings = f"{SETTINGS} {FURTHER_SETTINGS.get((suite, unit, kind), '')}"
+    needs_tracker = (suite, unit, kind) in NEEDS_EARLIER_TRACKER
     suite, directory, servers = SUITES[suite], Path(directory), {}
     with contextlib.ExitStack() as cleanup:
         for port in MEMBERS[kind]:
@@ -74,6 +86,8 @@ def main(suite, unit, kind, directory):
                 sys.exit(f"a server does not start: see {directory / str(port)}")
         if kind != "plain":
             form(MEMBERS[kind])
+        if needs_tracker:
+            cleanup.enter_context(tracking_client())
         needed = {module for module, its_unit in suite.units_of_modules if its_unit == unit}
         results = {}
         if needed <= {module[1] for module in call(PORT, "MODULE LIST")}:
