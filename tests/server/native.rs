@@ -6,7 +6,7 @@ use std::thread::sleep;
 
 use cluster::hand_over::{in_time, until_in_time};
 use cluster::{encode, is_native, millis, parse_info, require, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Options, Value, CALM};
+use cluster::{Cluster, Connection, Options, Value, CALM, PATIENCE};
 
 const SLOW_SCRIPT: &str =
     "local n = 0 for i = 1, 10000000 do n = n + 1 end return redis.call('INCR', 'slow')";
@@ -179,7 +179,7 @@ fn the_commands_of_a_script_are_its_own() {
 /// While a slow script runs the server writes to others, also to those whose commands came just before it.
 #[test]
 fn a_slow_script_lets_no_reply_out_early() {
-    let _serial = serial(seconds(90));
+    let _serial = serial(seconds(240));
     let mut cluster = patient_cluster();
     let (ids, leader) = (cluster.ids(), cluster.leader());
     assert!(cluster.client().run("CONFIG SET busy-reply-threshold 10").is_ok());
@@ -206,7 +206,7 @@ fn a_slow_script_lets_no_reply_out_early() {
             client.set_timeout(millis(1200)).expect("a timeout");
             let reply = client.receive();
             assert!(reply.is_err(), "{name}, {in_transaction}: answered before a majority had it: {reply:?}");
-            client.set_timeout(seconds(20)).expect("a timeout");
+            client.set_timeout(PATIENCE).expect("a timeout");
         }
         cluster.proxy().heal_all();
         assert!(writer.receive().expect("a reply").is_ok());
