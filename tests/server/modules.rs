@@ -3,7 +3,8 @@
 use crate::digest::slices::{counters, wait_for_agreement};
 use cluster::hand_over::{in_time, until_in_time};
 use cluster::{
-    require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE,
+    require, seconds, serial, server_name, wait_for, Cluster, Connection, Fault, Options, Value, CALM,
+    PATIENCE,
 };
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -296,7 +297,7 @@ fn send_stuck(cluster: &Cluster, node: usize, first: &str, line: &str) -> Connec
 #[test]
 fn a_read_on_a_thread_starts_over_when_its_node_changes_role() {
     let _serial = serial(seconds(120));
-    require!(has_threads(&start()), "commands that wait for a thread");
+    require!(server_name() != "redis-7.0", "commands that wait for a thread");
     until_in_time(|| {
         let mut cluster = start();
         let (leader, follower) = (cluster.leader(), cluster.follower());
