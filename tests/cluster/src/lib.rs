@@ -8,7 +8,7 @@
 //! * [`strict`] holds clients that take no error, [`Hung`] makes one thread stand still.
 //! * [`Proxy`] stands between peers and applies faults to a directed pair of nodes.
 //! * [`machine`] gives servers machines of their own, whose cables can be pulled.
-//! * [`hand_over`] tells a hand-over in time from a late one.
+//! * [`hand_over`] helps tests of `RAFT.TRANSFER_LEADER` cope with a slow election.
 //! * [`require!`] states what a test needs.
 //! * [`damage`] flips bits in the files of a log and reads them back;
 //! * [`load`] writes while something is being broken; [`history`] judges what clients saw.
