@@ -23,16 +23,19 @@ fn run(writer: &mut InlineWriter) -> usize {
 fn story(directory: &Path) -> Vec<&'static str> {
     let calls: Arc<Mutex<Vec<&'static str>>> = Arc::default();
     let noted = calls.clone();
-    let disk = HookedDisk::new(Box::new(move |_, name| {
+    let hooked = HookedDisk::new(Box::new(move |_, name| {
         noted.lock().expect("calls").push(name);
         Ok(())
     }));
+    // The clock is part of the story: the log syncs its index file when a second has passed.
+    let disk = Arc::new(ClockedDisk(hooked, Mutex::default()));
     let (mut log, mut writer) =
         Log::create_inline(disk.clone(), directory, identity(), options()).expect("create");
     let mut id = 0;
     for round in 0..30 {
         id += 1;
         append(&mut log, id, 3, 100 + 20 * round);
+        *disk.1.lock().expect("clock") += Duration::from_millis(200);
         if round % 3 == 0 {
             run(&mut writer);
         }

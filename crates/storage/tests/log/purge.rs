@@ -310,6 +310,8 @@ fn two_segments_are_ready_ahead_and_taken_over_by_the_next_process() {
         noted.lock().expect("calls").push(name);
         Ok(())
     }));
+    // The clock stands, so that no periodic sync is counted.
+    let disk = Arc::new(ClockedDisk(disk, Mutex::default()));
     let mut harness = Harness::open_inline(disk, directory.path()).expect("open");
     calls.lock().expect("calls").clear();
     harness.append(1, 14, 500).expect("append");
