@@ -13,6 +13,7 @@ mod full_disk;
 mod holes;
 mod inline;
 mod large;
+mod live_reader;
 mod memory;
 mod purge;
 mod replace;

@@ -237,7 +237,7 @@ impl Reader {
         let path = segment_path(&self.directory, sequence);
         let mut window = self.window(&path)?;
         let header = SegmentHeader::decode(&first_block(&mut window)?);
-        let file_bytes = window.file_bytes();
+        let mut file_bytes = window.file_bytes();
         match &header {
             HeaderState::Newer { version } => Err(LogError::NewerFormat {
                 file: path,
@@ -247,6 +247,11 @@ impl Reader {
                 known: u64::from(FORMAT_VERSION),
             }),
             HeaderState::Valid(valid) => {
+                if valid.capacity > file_bytes && !self.locked {
+                    // Since the length was taken, a running writer may have grown the file for a large entry and then
+                    // written this header.
+                    file_bytes = self.window(&path)?.file_bytes();
+                }
                 valid.check(&path, &self.meta.owner, sequence, file_bytes)?;
                 Ok(OpenSegment { sequence, path, file_bytes, header })
             }
