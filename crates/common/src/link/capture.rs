@@ -298,10 +298,9 @@ impl Greeting {
                 events.push(Event::CaptureUp);
             }
             (_, Reply::Error(text)) => {
-                // A full server turns us away before it reads the request. That, BUSY and LOADING are transient. Every
-                // other error refuses the request itself.
+                // A full server turns us away before it reads the request.
                 let turned_away = matches!(self.step, GreetingStep::Authenticated);
-                let resumable = turned_away || text.starts_with("BUSY") || text.starts_with("LOADING");
+                let resumable = turned_away || is_transient(&text);
                 return Err(CaptureError { reason: text, resumable });
             }
             (step, reply) => {
@@ -320,6 +319,14 @@ fn send(output: &mut SendQueue, args: &[&[u8]]) {
     let mut command = BytesMut::new();
     encode_command(&mut command, args);
     output.push_slice(&command);
+}
+
+/// Whether the server may accept the same request later. Every other error refuses the request itself.
+fn is_transient(error: &str) -> bool {
+    // Valkey's main thread empties a reply buffer some time after an I/O thread has sent it. If it executes our `PSYNC`
+    // in between, the reply to `REPLCONF` still counts as pending.
+    const PENDING_OUTPUT: &str = "ERR SYNC and PSYNC are invalid with pending output";
+    ["BUSY", "LOADING", PENDING_OUTPUT].iter().any(|start| error.starts_with(start))
 }
 
 fn is_continue(text: &str) -> bool {

@@ -245,6 +245,7 @@ fn a_refused_capture_says_why() {
         ("-NOMASTERLINK x\r\n", false),
         ("-LOADING x\r\n", true),
         ("-BUSY x\r\n", true),
+        ("-ERR SYNC and PSYNC are invalid with pending output\r\n", true),
         ("?\r\n", false),
         ("", true),
     ] {
