@@ -27,7 +27,7 @@ fn story(directory: &Path) -> Vec<&'static str> {
         noted.lock().expect("calls").push(name);
         Ok(())
     }));
-    // The clock is part of the story: the log syncs its index file when a second has passed.
+    // The log syncs its index file once a second, so the calls are repeatable only with a simulated clock.
     let disk = Arc::new(ClockedDisk(hooked, Mutex::default()));
     let (mut log, mut writer) =
         Log::create_inline(disk.clone(), directory, identity(), options()).expect("create");

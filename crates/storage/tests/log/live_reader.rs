@@ -1,6 +1,8 @@
-//! A reader beside a running writer, as `raftlog-tool` beside a node, finds no damage in a healthy log.
+//! `raftlog-tool` reads a log while a node writes it. These tests check that such a reader never reports damage in a
+//! healthy log.
 //!
-//! The writer waits before each of its system calls, so the tests choose what it does between two calls of the reader.
+//! The writer runs in a thread that pauses before each of its system calls. So a test can make all remaining writes
+//! happen between any two system calls of the reader.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -12,29 +14,30 @@ use crate::support::*;
 use redisraft_storage::log::disk::Disk;
 use redisraft_storage::log::{HardState, LogError, Reader, WriteRequest};
 
-/// What the writer does while the log is read.
+/// The writes that a test makes while the log is being read.
 type Story = fn(&mut Harness);
 
-/// Lets a writer make its system calls one by one. Once this is dropped, the writer runs freely.
+/// Releases the paused writer for one system call at a time. Dropping this value lets the writer run to its end.
 struct Steps {
     allow: Sender<()>,
     arrived: Receiver<()>,
 }
 
 impl Steps {
-    /// Lets the writer make up to `count` calls, and returns how many it has made.
+    /// Releases the writer `count` times, or until it ends. Returns how often the writer paused again.
     fn take(&self, count: usize) -> usize {
         (0..count).take_while(|_| self.allow.send(()).is_ok() && self.arrived.recv().is_ok()).count()
     }
 }
 
-/// The writer's ends of the channels of [`Steps`].
+/// Before each system call, the writer sends on `arrive` and then waits for a message on `allowed`.
 struct Gate {
     arrive: Sender<()>,
     allowed: Receiver<()>,
 }
 
-/// Creates a log in `directory`, and runs `test` while the writer waits before the first call of its story.
+/// Creates a log of six entries in `directory`, and starts `story` in another thread. Calls `test` once that thread has
+/// paused before its first system call.
 fn beside_writer<T>(directory: &Path, story: Story, test: impl FnOnce(Steps) -> T) -> T {
     let ((allow, allowed), (arrive, arrived)) = (channel(), channel());
     thread::scope(|scope| {
@@ -60,7 +63,8 @@ fn beside_writer<T>(directory: &Path, story: Story, test: impl FnOnce(Steps) -> 
     })
 }
 
-/// Reads the log as `raftlog-tool verify` does, which starts over if a purge took what it was reading.
+/// Scans the whole log for damage. Like `raftlog-tool verify`, it starts again if the scan failed and the writer has
+/// purged old segments meanwhile.
 fn verify(disk: Arc<dyn Disk>, directory: &Path) -> Result<(), String> {
     let text = |error: LogError| error.to_string();
     let mut reader = Reader::open_on(disk.clone(), directory).map_err(text)?;
@@ -99,7 +103,7 @@ fn interleave(story: Story, before: usize, at: u64) -> Option<Result<(), String>
     })
 }
 
-/// Starts the reader at several points of the story, and lets the writer overtake each call of the reader.
+/// Tries up to four values of `before` with every value of `at`, and expects that [`interleave`] never finds damage.
 fn assert_no_damage_is_seen(story: Story) {
     let calls = beside_writer(fast_directory().path(), story, |steps| steps.take(usize::MAX));
     for before in (0..calls).step_by(calls.div_ceil(4)) {

@@ -310,7 +310,7 @@ fn two_segments_are_ready_ahead_and_taken_over_by_the_next_process() {
         noted.lock().expect("calls").push(name);
         Ok(())
     }));
-    // The clock stands, so that no periodic sync is counted.
+    // This disk's clock never advances, so the log makes no periodic sync that would change the count.
     let disk = Arc::new(ClockedDisk(disk, Mutex::default()));
     let mut harness = Harness::open_inline(disk, directory.path()).expect("open");
     calls.lock().expect("calls").clear();
