@@ -50,6 +50,11 @@ impl Worker {
         self.jobs.push_back(job);
     }
 
+    /// A job removes its file when it begins, so only the waiting jobs count.
+    pub fn is_discarding(&self) -> bool {
+        self.jobs.iter().any(|job| matches!(job, Job::Discard { .. }))
+    }
+
     /// Begins the next job. True: `finish` is due later.
     pub fn start(&mut self) -> bool {
         if self.busy.is_some() {

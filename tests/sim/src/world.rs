@@ -354,6 +354,10 @@ impl World for SimWorld {
         Ok(())
     }
 
+    fn is_discarding(&self) -> bool {
+        self.snapshots.as_ref().is_some_and(|worker| worker.is_discarding())
+    }
+
     fn snapshot(&mut self, job: Job) {
         if self.lives() {
             if let Job::Receive { .. } = &job {

@@ -38,7 +38,7 @@ impl Node {
             ToNode::SnapshotSaved { file, .. } if !self.is_own_dump(&file) => {
                 world.snapshot(Job::Discard { file })
             }
-            ToNode::SnapshotSaved { attempt, file } => self.snapshots.on_snapshot_saved(world, attempt, file),
+            ToNode::SnapshotSaved { attempt, file } => self.snapshots.on_snapshot_saved(attempt, file),
             ToNode::SnapshotFailed { attempt, reason } => self.on_snapshot_failed(world, attempt, &reason),
         }
         Ok(())

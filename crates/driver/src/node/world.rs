@@ -113,6 +113,10 @@ pub trait World {
 
     /// Queues a job for the snapshot store. Jobs run in order, and results go to [`super::Node::on_snapshot_done`].
     fn snapshot(&mut self, job: Job);
+    /// Whether a queued [`Job::Discard`] has yet to remove its file. The node gets a turn after each such job.
+    fn is_discarding(&self) -> bool {
+        false
+    }
 
     fn feed_port(&self) -> u16;
     /// Tells the local server to keep waiting for the reply to its `PSYNC`.

@@ -12,6 +12,7 @@ use crate::threads;
 use mio::Waker;
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -21,22 +22,31 @@ use std::time::Instant;
 pub(super) struct Worker {
     jobs: Sender<Job>,
     done: Receiver<Done>,
+    /// The number of [`Job::Discard`]s that were submitted and are not done. Such a job has no answer.
+    discards: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }
 
 impl Worker {
-    /// `waker` is used after each answer. The thread ends some time after this is dropped.
+    /// `waker` is used after each answer and each discard. The thread ends some time after this is dropped.
     pub fn start(mut store: Store, waker: Arc<Waker>) -> Result<Worker, std::io::Error> {
         let (jobs, work) = channel();
         let (answer, done) = channel();
+        let discards = Arc::new(AtomicUsize::new(0));
+        let discards_left = discards.clone();
         let run = move || {
             let mut tidied = Instant::now();
             let mut queues = Queues { work, overtaken: VecDeque::new(), answer, waker, is_closed: false };
             while let Some(job) =
                 queues.overtaken.pop_front().or_else(|| next_job(&queues.work, &mut store, &mut tidied))
             {
+                let is_discard = matches!(job, Job::Discard { .. });
                 if let Some(done) = store.run_beside(job, &mut queues) {
                     queues.answer(done);
+                }
+                if is_discard {
+                    discards_left.fetch_sub(1, SeqCst);
+                    queues.is_closed |= queues.waker.wake().is_err();
                 }
                 if queues.is_closed {
                     return;
@@ -44,7 +54,7 @@ impl Worker {
             }
         };
         let thread = threads::spawn("raft-snapshot", run)?;
-        Ok(Worker { jobs, done, thread })
+        Ok(Worker { jobs, done, discards, thread })
     }
 
     /// Ends the thread, and waits for it.
@@ -56,10 +66,17 @@ impl Worker {
     }
 
     pub fn submit(&self, job: Job) {
+        if matches!(job, Job::Discard { .. }) {
+            self.discards.fetch_add(1, SeqCst);
+        }
         // The thread ends only with the process, or after a panic that its hook has shown.
         if self.jobs.send(job).is_err() {
             log::error!("the snapshot thread has ended");
         }
+    }
+
+    pub fn is_discarding(&self) -> bool {
+        self.discards.load(SeqCst) > 0
     }
 
     pub fn next(&self) -> Option<Done> {

@@ -245,6 +245,10 @@ impl World for RealWorld {
         self.snapshots.as_ref().expect("a node has a snapshot store").submit(job);
     }
 
+    fn is_discarding(&self) -> bool {
+        self.snapshots.as_ref().is_some_and(Worker::is_discarding)
+    }
+
     fn log_report(&self) -> LogReport {
         let stats = self.log().stats();
         LogReport {

@@ -19,6 +19,9 @@
 //! is due and what is purged, and `forks/` when it is this node's turn to fork. The dump's own checksum is verified
 //! while the store computes the snapshot's checksum, because a damaged dump must neither be sent to peers nor cause the
 //! log to be purged.
+//!
+//! All dumps of a node have the same name. No dump therefore begins while the store has yet to discard an earlier dump:
+//! on a slow disk, that job would remove the new file.
 
 mod compaction;
 mod exchange;
@@ -79,6 +82,8 @@ pub(super) struct Snapshots {
     fetching: Fetching,
     growth: Growth,
     making: Option<Making>,
+    /// The dump of a forgotten attempt. It is removed when no other attempt can be writing a dump of the same name.
+    stale_dump: Option<PathBuf>,
     /// The number of forks requested in this process, for dumps and digests.
     attempts: u64,
     retry_at_us: u64,
@@ -116,6 +121,7 @@ impl Snapshots {
             fetching: Fetching::default(),
             growth: Growth::new(),
             making: None,
+            stale_dump: None,
             attempts: 0,
             retry_at_us: 0,
             long_us: None,
@@ -271,10 +277,10 @@ impl Snapshots {
     }
 
     /// The server has written the dump.
-    pub fn on_snapshot_saved<W: World>(&mut self, world: &mut W, attempt: u64, file: PathBuf) {
+    pub fn on_snapshot_saved(&mut self, attempt: u64, file: PathBuf) {
         match self.making.as_mut().filter(|making| making.attempt == attempt) {
             Some(making) => making.file = Some(file),
-            None => world.snapshot(Job::Discard { file }),
+            None => self.stale_dump = Some(file),
         }
     }
 
@@ -315,6 +321,9 @@ impl Node {
         if self.snapshots.purge_again_us.is_some_and(|at| world.now_us() >= at) {
             self.compact_log(world)?;
         }
+        if let Some(file) = self.snapshots.stale_dump.take_if(|_| self.snapshots.making.is_none()) {
+            world.snapshot(Job::Discard { file });
+        }
         if self.settings.witness {
             self.note_standstill(world.now_us());
             self.pump_fetching(world);
@@ -334,7 +343,7 @@ impl Node {
         let now_us = world.now_us();
         if self.snapshots.making.is_some() {
             self.keep_dump(world);
-        } else if self.snapshots.asked && !self.waits_for_long_entry(now_us) {
+        } else if self.snapshots.asked && !world.is_discarding() && !self.waits_for_long_entry(now_us) {
             match now_us >= self.snapshots.retry_at_us {
                 true => self.begin_snapshot(world, now_us),
                 false => self.snapshots.put_off = true,

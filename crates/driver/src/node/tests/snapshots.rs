@@ -37,7 +37,7 @@ impl Driven {
     /// The server has written the dump of attempt `attempt`.
     pub(super) fn saved(&mut self, attempt: u64) {
         self.node.snapshots.on_snapshot_forked(attempt);
-        self.node.snapshots.on_snapshot_saved(&mut self.world, attempt, PathBuf::from("dump"));
+        self.node.snapshots.on_snapshot_saved(attempt, PathBuf::from("dump"));
         self.turn();
     }
 
@@ -191,7 +191,24 @@ fn a_failed_snapshot_is_said_and_tried_again_after_a_pause() {
     driven.turn();
     assert!(driven.fed_text().contains("RAFT.SNAPSHOT\r\n$1\r\n2\r\n"));
     driven.saved(1);
+    assert!(!driven.was_discarded(), "the second attempt is writing a dump of the same name");
+    driven.node.on_snapshot_failed(&mut driven.world, 2, "no memory");
+    driven.turn();
     assert!(driven.was_discarded(), "what the first attempt left after all");
+}
+
+#[test]
+fn no_dump_begins_while_the_store_has_yet_to_remove_one_of_the_same_name() {
+    let mut driven = Driven::fed_follower();
+    driven.compact(true);
+    driven.node.snapshots.abandon();
+    driven.world.fed.clear();
+    driven.saved(1);
+    driven.turn();
+    assert!(!driven.fed_text().contains("RAFT.SNAPSHOT"));
+    assert!(driven.was_discarded(), "taking the jobs stands for doing them");
+    driven.turn();
+    assert!(driven.fed_text().contains("RAFT.SNAPSHOT\r\n$1\r\n2\r\n"));
 }
 
 #[test]

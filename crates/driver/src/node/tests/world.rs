@@ -323,6 +323,10 @@ impl World for PaperWorld {
         self.jobs.push(job);
     }
 
+    fn is_discarding(&self) -> bool {
+        self.jobs.iter().any(|job| matches!(job, Job::Discard { .. }))
+    }
+
     fn log_report(&self) -> LogReport {
         LogReport::default()
     }
