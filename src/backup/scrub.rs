@@ -1,5 +1,6 @@
 //! Finds damage that came after a file was written. Each file is read again about once a day, and at once if a restore
-//! has doubted it.
+//! has doubted it. In an idle cluster the last file of entries is also read after each backup: if that file is cut,
+//! readers take the end of the history for lost until the node has noticed the damage (K8).
 //!
 //! * K7 A file that was found damaged is no longer listed as good, by any reader of the folder.
 
@@ -17,6 +18,15 @@ const MOST_CAUGHT_UP: Second = 7200;
 pub(super) struct Scrub {
     /// The time of the last round.
     last: Option<Second>,
+    /// The result of [`last_files`] in the last round.
+    last_files: Option<(PathBuf, PathBuf)>,
+}
+
+/// The newest backup and the last file of entries that counts as intact, unless that file goes beyond the backup.
+fn last_files(folder: &Folder) -> Option<(PathBuf, PathBuf)> {
+    let backup = folder.backups.last()?;
+    let log = folder.logs.iter().rfind(|log| !folder.noted.contains(&log.path))?;
+    (log.summary.last <= backup.index).then(|| (backup.path.clone(), log.path.clone()))
 }
 
 impl Scrub {
@@ -31,12 +41,14 @@ impl Scrub {
         let Folder { backups, logs, .. } = &writer.folder;
         let paths = backups.iter().map(|it| &it.path).chain(logs.iter().map(|it| &it.path));
         let passed = self.last.replace(now).map_or(0, |last| now - last).min(MOST_CAUGHT_UP);
+        let before = std::mem::replace(&mut self.last_files, last_files(&writer.folder));
+        let last_log = self.last_files.as_ref().filter(|_| self.last_files != before).map(|(_, log)| log);
         let is_wanted = |path: &&PathBuf| {
             // Each file has its second of the day, whichever others come and go, and however often the node restarts.
             let name = path.file_name().unwrap_or_default();
             let is_due =
                 (now - Second::from(crc32fast::hash(name.as_encoded_bytes()))).rem_euclid(DAY) < passed;
-            is_due || doubted.iter().any(|it| it.file_name() == Some(name))
+            is_due || Some(*path) == last_log || doubted.iter().any(|it| it.file_name() == Some(name))
         };
         let wanted: Vec<PathBuf> = paths.filter(is_wanted).cloned().collect();
         for path in wanted {

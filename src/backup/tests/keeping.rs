@@ -305,6 +305,22 @@ fn retention_that_is_set_at_run_time_counts_once_no_node_of_the_folder_has_a_lon
 }
 
 #[test]
+fn a_backup_of_an_idle_cluster_reveals_that_the_last_files_of_entries_were_emptied() {
+    let stage = Stage::new();
+    let mut node = stage.start(1);
+    stage.pass(25, &mut [&mut node]);
+    stage.files(".entries").iter().rev().take(3).for_each(|file| std::fs::write(file, "").unwrap());
+    node.change(|view| view.base = stage.last());
+    let last_entry = || stage.catalog().folders[0].last_entry().ok();
+    assert_eq!(last_entry(), None);
+    for _ in 0..25 {
+        stage.seconds.set(stage.seconds.get() + 1);
+        node.idle();
+    }
+    assert_eq!((last_entry(), node.listing().unusable.len()), (Some(stage.last()), 3));
+}
+
+#[test]
 fn an_idle_node_ends_the_gap_of_a_newest_file_whose_entries_are_all_saved() {
     let damages: [fn(&mut Vec<u8>); 3] = [|bytes| _ = bytes.pop(), Vec::clear, |bytes| bytes[3] ^= 1];
     for damage in damages {
