@@ -1,6 +1,9 @@
 //! Finds damage that came after a file was written. Each file is read again about once a day, and at once if a restore
-//! has doubted it. In an idle cluster the last file of entries is also read after each backup: if that file is cut,
-//! readers take the end of the history for lost until the node has noticed the damage (K8).
+//! has doubted it.
+//!
+//! In an idle cluster, the last file of log entries is also read after each backup. If that file is truncated, a reader
+//! must assume that it held later entries, and refuses to restore the latest state (K8). Only the node can record that
+//! no later entry exists, and it does so once it has seen the damage.
 //!
 //! * K7 A file that was found damaged is no longer listed as good, by any reader of the folder.
 
@@ -18,11 +21,12 @@ const MOST_CAUGHT_UP: Second = 7200;
 pub(super) struct Scrub {
     /// The time of the last round.
     last: Option<Second>,
-    /// The result of [`last_files`] in the last round.
+    /// What [`last_files`] returned in the previous round. The file of entries is read again whenever this pair changes.
     last_files: Option<(PathBuf, PathBuf)>,
 }
 
-/// The newest backup and the last file of entries that counts as intact, unless that file goes beyond the backup.
+/// Returns the paths of the newest backup and of the last file of entries that is not known to be damaged. Returns `None`
+/// if that file has entries after the backup, which means that the cluster is not idle.
 fn last_files(folder: &Folder) -> Option<(PathBuf, PathBuf)> {
     let backup = folder.backups.last()?;
     let log = folder.logs.iter().rfind(|log| !folder.noted.contains(&log.path))?;

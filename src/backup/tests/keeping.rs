@@ -305,7 +305,7 @@ fn retention_that_is_set_at_run_time_counts_once_no_node_of_the_folder_has_a_lon
 }
 
 #[test]
-fn a_backup_of_an_idle_cluster_reveals_that_the_last_files_of_entries_were_emptied() {
+fn an_idle_node_finds_emptied_files_of_entries_after_its_next_backup() {
     let stage = Stage::new();
     let mut node = stage.start(1);
     stage.pass(25, &mut [&mut node]);

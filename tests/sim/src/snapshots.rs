@@ -50,7 +50,8 @@ impl Worker {
         self.jobs.push_back(job);
     }
 
-    /// A job removes its file when it begins, so only the waiting jobs count.
+    /// Whether a dump has yet to be removed. The simulated store removes the file at the start of the job, so the
+    /// running job does not count.
     pub fn is_discarding(&self) -> bool {
         self.jobs.iter().any(|job| matches!(job, Job::Discard { .. }))
     }

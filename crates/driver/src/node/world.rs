@@ -113,7 +113,8 @@ pub trait World {
 
     /// Queues a job for the snapshot store. Jobs run in order, and results go to [`super::Node::on_snapshot_done`].
     fn snapshot(&mut self, job: Job);
-    /// Whether a queued [`Job::Discard`] has yet to remove its file. The node gets a turn after each such job.
+    /// Whether the snapshot store has yet to remove the file of a [`Job::Discard`]. The store wakes the raft thread after
+    /// each removal, so the node need not poll.
     fn is_discarding(&self) -> bool {
         false
     }

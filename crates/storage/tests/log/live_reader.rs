@@ -103,7 +103,8 @@ fn interleave(story: Story, before: usize, at: u64) -> Option<Result<(), String>
     })
 }
 
-/// Tries up to four values of `before` with every value of `at`, and expects that [`interleave`] never finds damage.
+/// Starts a reader at up to four points of the writer's work. For each system call of that reader, one run lets the
+/// writer finish just before the call. No run may report damage.
 fn assert_no_damage_is_seen(story: Story) {
     let calls = beside_writer(fast_directory().path(), story, |steps| steps.take(usize::MAX));
     for before in (0..calls).step_by(calls.div_ceil(4)) {

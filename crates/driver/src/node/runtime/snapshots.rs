@@ -22,7 +22,7 @@ use std::time::Instant;
 pub(super) struct Worker {
     jobs: Sender<Job>,
     done: Receiver<Done>,
-    /// The number of [`Job::Discard`]s that were submitted and are not done. Such a job has no answer.
+    /// The number of unfinished [`Job::Discard`]s. They are counted here because they send no result to `done`.
     discards: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
 }

@@ -82,7 +82,8 @@ pub(super) struct Snapshots {
     fetching: Fetching,
     growth: Growth,
     making: Option<Making>,
-    /// The dump of a forgotten attempt. It is removed when no other attempt can be writing a dump of the same name.
+    /// A dump that the server finished after the node had given up its snapshot. All dumps have the same name, so this
+    /// file is removed only while no other snapshot is being made.
     stale_dump: Option<PathBuf>,
     /// The number of forks requested in this process, for dumps and digests.
     attempts: u64,

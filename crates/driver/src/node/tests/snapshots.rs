@@ -198,7 +198,7 @@ fn a_failed_snapshot_is_said_and_tried_again_after_a_pause() {
 }
 
 #[test]
-fn no_dump_begins_while_the_store_has_yet_to_remove_one_of_the_same_name() {
+fn a_new_dump_waits_until_the_abandoned_dump_is_removed() {
     let mut driven = Driven::fed_follower();
     driven.compact(true);
     driven.node.snapshots.abandon();
@@ -206,7 +206,8 @@ fn no_dump_begins_while_the_store_has_yet_to_remove_one_of_the_same_name() {
     driven.saved(1);
     driven.turn();
     assert!(!driven.fed_text().contains("RAFT.SNAPSHOT"));
-    assert!(driven.was_discarded(), "taking the jobs stands for doing them");
+    // This call empties the queue of jobs, so the node sees the removal as done.
+    assert!(driven.was_discarded());
     driven.turn();
     assert!(driven.fed_text().contains("RAFT.SNAPSHOT\r\n$1\r\n2\r\n"));
 }
