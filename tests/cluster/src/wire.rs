@@ -94,6 +94,57 @@ pub fn encode<A: AsRef<[u8]>>(command: &[A]) -> Vec<u8> {
 /// # Errors
 /// When the bytes are not RESP2.
 pub fn parse(bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
+    Parser::default().resume(bytes)
+}
+
+/// Parses one value that arrives in pieces, and keeps what it has parsed so far. TLS delivers at most 16 KiB with each
+/// read, so a parser that began anew each time would make a long reply miss its timeout.
+#[derive(Default)]
+struct Parser {
+    position: usize,
+    /// The arrays that are not complete yet, the outermost first: the elements so far, and the full length.
+    open_arrays: Vec<(Vec<Value>, usize)>,
+}
+
+impl Parser {
+    /// Like [`parse`]. `bytes` must begin with the bytes of the previous call.
+    fn resume(&mut self, bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
+        while let Some((token, length)) = read_token(&bytes[self.position..])? {
+            self.position += length;
+            match token {
+                Token::ArrayOf(count) => self.open_arrays.push((Vec::new(), count)),
+                Token::Whole(value) => {
+                    if let Some(reply) = self.add(value) {
+                        return Ok(Some((reply, self.position)));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds `value` to the innermost array, and closes the arrays that are then full. Returns the complete reply.
+    fn add(&mut self, mut value: Value) -> Option<Value> {
+        while let Some((mut elements, count)) = self.open_arrays.pop() {
+            elements.push(value);
+            if elements.len() < count {
+                self.open_arrays.push((elements, count));
+                return None;
+            }
+            value = Value::Array(elements);
+        }
+        Some(value)
+    }
+}
+
+enum Token {
+    Whole(Value),
+    /// The header of an array with this many elements, at least one.
+    ArrayOf(usize),
+}
+
+/// The token at the start of `bytes` and its length, or `None` when the token is not complete yet.
+fn read_token(bytes: &[u8]) -> io::Result<Option<(Token, usize)>> {
     let Some(line_end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
     let malformed = |what: &str| {
         let start = String::from_utf8_lossy(&bytes[..line_end.min(80)]).into_owned();
@@ -105,33 +156,27 @@ pub fn parse(bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
     let line = std::str::from_utf8(&bytes[1..line_end]).map_err(|_| malformed("not text"))?;
     let after_line = line_end + 2;
     let number = || line.parse::<i64>().map_err(|_| malformed("not a number"));
+    let whole_line = |value| Ok(Some((Token::Whole(value), after_line)));
     match bytes[0] {
         // A double, a boolean and a big number of RESP3 are read as their text.
-        b'+' | b',' | b'#' | b'(' => Ok(Some((Value::Status(line.to_owned()), after_line))),
-        b'-' => Ok(Some((Value::Error(line.to_owned()), after_line))),
-        b':' => Ok(Some((Value::Integer(number()?), after_line))),
+        b'+' | b',' | b'#' | b'(' => whole_line(Value::Status(line.to_owned())),
+        b'-' => whole_line(Value::Error(line.to_owned())),
+        b':' => whole_line(Value::Integer(number()?)),
         b'$' => {
-            let Ok(length) = usize::try_from(number()?) else { return Ok(Some((Value::Nil, after_line))) };
+            let Ok(length) = usize::try_from(number()?) else { return whole_line(Value::Nil) };
             let end = after_line + length;
             if bytes.len() < end + 2 {
                 return Ok(None);
             }
-            Ok(Some((Value::Bulk(bytes[after_line..end].to_vec()), end + 2)))
+            Ok(Some((Token::Whole(Value::Bulk(bytes[after_line..end].to_vec())), end + 2)))
         }
-        b'_' => Ok(Some((Value::Nil, after_line))),
+        b'_' => whole_line(Value::Nil),
         // A push or a set of RESP3 is read as an array, and a map as one of its keys and values.
-        kind @ (b'*' | b'>' | b'~' | b'%') => {
-            let Ok(count) = usize::try_from(number()?) else { return Ok(Some((Value::Nil, after_line))) };
-            let count = if kind == b'%' { 2 * count } else { count };
-            let mut values = Vec::new();
-            let mut position = after_line;
-            for _ in 0..count {
-                let Some((value, length)) = parse(&bytes[position..])? else { return Ok(None) };
-                values.push(value);
-                position += length;
-            }
-            Ok(Some((Value::Array(values), position)))
-        }
+        kind @ (b'*' | b'>' | b'~' | b'%') => match usize::try_from(number()?) {
+            Err(_) => whole_line(Value::Nil),
+            Ok(0) => whole_line(Value::Array(Vec::new())),
+            Ok(count) => Ok(Some((Token::ArrayOf(if kind == b'%' { 2 * count } else { count }), after_line))),
+        },
         _ => Err(malformed("unknown reply type")),
     }
 }
@@ -230,8 +275,9 @@ impl Connection {
 
     fn receive_with<T>(&mut self, take: impl FnOnce(Value, &[u8]) -> T) -> io::Result<T> {
         let deadline = Instant::now() + self.timeout;
+        let mut parser = Parser::default();
         loop {
-            if let Some((value, length)) = parse(&self.buffer[self.consumed..])? {
+            if let Some((value, length)) = parser.resume(&self.buffer[self.consumed..])? {
                 let value = take(value, &self.buffer[self.consumed..][..length]);
                 self.consumed += length;
                 if self.consumed > 1 << 20 || self.consumed == self.buffer.len() {
@@ -245,7 +291,7 @@ impl Connection {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "no reply in time"));
             }
             self.stream.set_read_timeout(Some(remaining))?;
-            // A long reply is read in growing pieces, because it is parsed again after each.
+            // A long reply is read in growing pieces, which saves system calls.
             let mut chunk = vec![0; self.buffer.len().clamp(8 << 10, 256 << 10)];
             match self.top().read(&mut chunk) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -275,5 +321,38 @@ impl Connection {
     pub fn run(&mut self, line: &str) -> Value {
         let words: Vec<&str> = line.split_whitespace().collect();
         self.call(&words).unwrap_or_else(|error| panic!("{line:?} failed: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NESTED: &[u8] = b"*4\r\n:7\r\n*2\r\n*0\r\n%1\r\n+key\r\n$4\r\na\r\nb\r\n$-1\r\n*1\r\n-ERR no\r\n";
+
+    fn nested() -> Value {
+        let map = Value::Array(vec![Value::Status("key".into()), "a\r\nb".into()]);
+        Value::Array(vec![
+            Value::Integer(7),
+            Value::Array(vec![Value::Array(Vec::new()), map]),
+            Value::Nil,
+            Value::Array(vec![Value::Error("ERR no".into())]),
+        ])
+    }
+
+    #[test]
+    fn a_reply_ends_before_the_next_reply() {
+        assert_eq!(parse(&[NESTED, b"+OK\r\n"].concat()).unwrap(), Some((nested(), NESTED.len())));
+    }
+
+    #[test]
+    fn a_reply_that_arrives_byte_by_byte_is_not_parsed_twice() {
+        let (mut parser, mut bytes) = (Parser::default(), NESTED.to_vec());
+        for arrived in 0..NESTED.len() {
+            assert_eq!(parser.resume(&bytes[..arrived]).unwrap(), None);
+            bytes[..parser.position].fill(b'?'); // a second look at these bytes would fail
+        }
+        assert!(bytes.ends_with(b"?-ERR no\r\n"), "only the last token is still to be parsed");
+        assert_eq!(parser.resume(&bytes).unwrap(), Some((nested(), NESTED.len())));
     }
 }
