@@ -114,6 +114,24 @@ fn a_command_that_silently_kills_two_leaders_is_not_sent_to_a_third() {
 }
 
 #[test]
+fn exec_of_an_empty_transaction_says_why_it_is_refused() {
+    let _serial = serial(seconds(180));
+    let (mut cluster, gateway, mut client) = behind_gateway("--hz 10");
+    let leader = cluster.leader();
+    assert!(cluster.connect(leader).run("CONFIG SET raft.leader-wait-ms 100").is_ok());
+    wait_for("the setting", PATIENCE, || {
+        client.run("CONFIG GET raft.leader-wait-ms").array()[1].text() == "100"
+    });
+    (0..cluster.size()).for_each(|node| cluster.kill(node));
+    wait_for("the gateway to miss its leader", PATIENCE, || {
+        gateway.connect().call(&["GET", "up"]).is_ok_and(|reply| reply.is_error("CLUSTERDOWN"))
+    });
+    assert!(client.run("MULTI").is_ok());
+    let reply = client.run("EXEC");
+    assert!(reply.is_error("EXECABORT Transaction discarded because of: CLUSTERDOWN"), "{reply}");
+}
+
+#[test]
 fn a_long_pipeline_gets_all_its_replies_across_many_hand_overs() {
     read_slowly_across(|cluster, leader| cluster.transfer((leader + 1) % 3));
 }

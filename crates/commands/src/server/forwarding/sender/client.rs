@@ -453,7 +453,7 @@ impl<H: Handles> Client<H> {
         };
         let error = format!("-{error}\r\n");
         let (place, reply) = self.pipeline.refuse(refusal, error.as_bytes())?;
-        self.fill(host, place, reply);
+        self.fill(host, place, &reply);
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use crate::link::ForwardedSession;
 use crate::server::forwarding::command::{encode, stream_ids, words_of};
 use crate::server::forwarding::host::Disconnect;
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -22,6 +23,8 @@ const MAX_BYTES: usize = 1 << 20;
 const OK: &[u8] = b"+OK\r\n";
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of previous errors.\r\n";
+/// How a server begins its reply to an `EXEC` that it refuses. The cause follows.
+const ABORTED_BECAUSE: &str = "-EXECABORT Transaction discarded because of:";
 
 /// The errors of `WATCH` that the commands on its keys will get as well.
 const LASTING: [&[u8]; 3] = [b"-NOPERM", b"-MOVED", b"-CROSSSLOT"];
@@ -62,6 +65,26 @@ pub enum Refusal {
     Error(String),
 }
 
+/// A transaction whose `MULTI` no leader has taken.
+struct Aborted {
+    refusal: Refusal,
+    /// Whether a command of the transaction has been answered with the refusal. `MULTI` itself is answered with `OK`.
+    is_reported: bool,
+}
+
+impl Aborted {
+    /// An empty transaction has had no earlier error, so its `EXEC` names the cause. A redirection is not named,
+    /// because an empty transaction has no slot.
+    fn reply_to_exec(&self) -> Cow<'static, [u8]> {
+        match &self.refusal {
+            Refusal::Error(cause) if !self.is_reported => {
+                format!("{ABORTED_BECAUSE} {cause}\r\n").into_bytes().into()
+            }
+            _ => ABORTED.into(),
+        }
+    }
+}
+
 pub struct Pipeline<S> {
     commands: VecDeque<Command<S>>,
     bytes: usize,
@@ -75,7 +98,7 @@ pub struct Pipeline<S> {
     /// The stage of the transaction after the last reply.
     answered: TransactionStage,
     /// No leader took `MULTI`. This node refuses the rest of the transaction, as a replica of Redis Cluster does.
-    aborted: Option<Refusal>,
+    aborted: Option<Aborted>,
     replay: Replay,
     /// How many commands at the front of `commands` come from `replay`.
     replayed: usize,
@@ -171,7 +194,7 @@ impl<S> Pipeline<S> {
 
     /// The refusal that the first command gets because its `MULTI` was refused.
     pub fn aborted(&self) -> Option<&Refusal> {
-        self.aborted.as_ref()
+        self.aborted.as_ref().map(|aborted| &aborted.refusal)
     }
 
     pub fn push(&mut self, command: Command<S>) {
@@ -337,22 +360,33 @@ impl<S> Pipeline<S> {
     }
 
     /// As [`Self::answer`], for a command that no leader has executed. `error` is `refusal` as a reply.
-    pub fn refuse<'r>(&mut self, refusal: &Refusal, error: &'r [u8]) -> Result<(S, &'r [u8]), Disconnect> {
+    pub fn refuse<'r>(
+        &mut self,
+        refusal: &Refusal,
+        error: &'r [u8],
+    ) -> Result<(S, Cow<'r, [u8]>), Disconnect> {
         let verb = self.commands[0].verb;
+        if let Some(aborted) = &mut self.aborted {
+            let reply = match verb {
+                Verb::Exec => aborted.reply_to_exec(),
+                Verb::Discard => OK.into(),
+                _ => {
+                    aborted.is_reported = true;
+                    return Ok((self.pop(), error.into()));
+                }
+            };
+            self.aborted = None;
+            return Ok((self.answer(&reply)?.0, reply));
+        }
         match verb {
-            Verb::Exec | Verb::Discard if self.aborted.is_some() => {
-                self.aborted = None;
-                self.answer(if verb == Verb::Exec { ABORTED } else { OK })
-            }
-            _ if self.aborted.is_some() => Ok((self.pop(), error)),
             _ if self.continues() || self.replayed > 0 => Err(Disconnect::Transaction),
             Verb::Multi => {
-                self.aborted = Some(refusal.clone());
-                self.answer(OK)
+                self.aborted = Some(Aborted { refusal: refusal.clone(), is_reported: false });
+                Ok((self.answer(OK)?.0, OK.into()))
             }
             // The error may be temporary, and the transaction after the failed WATCH would then run unguarded.
             Verb::Watch if matches!(refusal, Refusal::Error(_)) => Err(Disconnect::Transaction),
-            _ => Ok((self.pop(), error)),
+            _ => Ok((self.pop(), error.into())),
         }
     }
 
@@ -424,7 +458,7 @@ mod tests {
     fn a_transaction_that_no_leader_takes_is_refused_as_a_whole() {
         let mut pipeline = pipeline(&["MULTI", "INCR a", "EXEC"]);
         for expected in [OK, b"-MOVED", ABORTED] {
-            assert_eq!(pipeline.refuse(&Refusal::Moved("h:1".into()), b"-MOVED"), Ok(((), expected)));
+            assert_eq!(pipeline.refuse(&Refusal::Moved("h:1".into()), b"-MOVED"), Ok(((), expected.into())));
         }
         assert!(pipeline.is_idle() && pipeline.aborted().is_none());
     }

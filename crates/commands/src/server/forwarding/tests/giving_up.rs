@@ -102,6 +102,24 @@ fn command_is_refused_after_too_many_leaders_die_without_blaming_it() {
 }
 
 #[test]
+fn exec_names_the_cause_of_a_refusal_unless_an_earlier_command_has() {
+    let output_after_two_failures = |lines: &[&str]| {
+        let mut server = Server::after(lines);
+        (0..2).for_each(|_| server.lose_leader());
+        server.output()
+    };
+    assert_eq!(
+        output_after_two_failures(&["MULTI", "EXEC"]),
+        format!("+OK\r\n-EXECABORT Transaction discarded because of: {LOST_LEADERS}\r\n")
+    );
+    assert_eq!(
+        output_after_two_failures(&["MULTI", "INCR a", "EXEC"]),
+        format!("+OK\r\n-{LOST_LEADERS}\r\n-EXECABORT Transaction discarded because of previous errors.\r\n")
+    );
+    assert_eq!(output_after_two_failures(&["MULTI", "DISCARD"]), "+OK\r\n+OK\r\n");
+}
+
+#[test]
 fn a_command_outlives_any_number_of_hand_overs() {
     for line in ["INCR a", "GET a", "BRPOP a 0"] {
         let mut server = Server::after(&[line]);
