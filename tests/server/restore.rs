@@ -326,6 +326,22 @@ fn hold_swap(cluster: &mut Cluster, entry: i64, least: u64) -> (usize, Connectio
     panic!("each swap was over before its node was stopped");
 }
 
+/// At the first event in a database, the module looks for the seal of a restore there. Redis 7.0 announces the miss.
+#[test]
+fn an_expiry_can_be_the_first_event_of_a_database() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start_with(&Options { size: 1, ..Options::default() });
+    let (mut client, mut listener) = (cluster.connect(0), cluster.connect(0));
+    run_all(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0; SELECT 3; SET stays 1; SET brief 1 PX 1");
+    run_all(&mut client, "CONFIG SET notify-keyspace-events Exm");
+    run_all(&mut listener, "PSUBSCRIBE __keyevent@3__:*");
+    // The module notices the setting in a timer, which runs several times a second.
+    std::thread::sleep(seconds(1));
+    run_all(&mut client, "DEBUG SET-ACTIVE-EXPIRE 1");
+    assert_eq!(listener.receive().unwrap().text(), "pmessage __keyevent@3__:* __keyevent@3__:expired brief");
+    assert_eq!(client.run("DBSIZE").integer(), 1);
+}
+
 #[test]
 fn staged_keys_and_fields_expire_unnoticed() {
     let _serial = serial(seconds(300));

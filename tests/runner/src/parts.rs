@@ -77,7 +77,8 @@ const ON_EACH_SERVER: &str =
     gateway_writes::cache_is_told gateway_writes::subscriber_gets";
 /// Debian 12 has Redis 7.0, on which the module executes each command itself.
 const ON_INSTALLED: &str =
-    "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock tutorial::";
+    "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock \
+    restore::an_expiry tutorial::";
 /// The skipped tests choose Valkey by themselves, so the part `server` runs them there.
 const ON_VALKEY: &str =
     "io_threads:: pause:: pipelines::with_io waiting_pipelines:: --skip survives_an_earlier_write \

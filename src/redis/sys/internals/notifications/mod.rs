@@ -44,6 +44,7 @@ struct Screen {
     /// The value of the setting, while `flags` is altered.
     configured: Cell<Option<c_int>>,
     rules: RefCell<Vec<Rule>>,
+    is_in_rule: Cell<bool>,
     recorder: RefCell<Option<Recorder>>,
     /// The server calls [`on_event`].
     is_subscribed: Cell<bool>,
@@ -73,6 +74,7 @@ pub fn find(ctx: &Ctx) -> Result<(), String> {
         flags,
         configured: Cell::new(None),
         rules: RefCell::default(),
+        is_in_rule: Cell::new(false),
         recorder: RefCell::default(),
         is_subscribed: Cell::new(false),
         observer: OnceCell::new(),
@@ -231,8 +233,17 @@ impl Screen {
     }
 
     /// Each rule sees the event, as it may keep a record.
+    ///
+    /// A rule may look up a key, and Redis 7.0 announces the miss of such a lookup as a further event. That event is
+    /// hidden without asking the rules, so no rule is called while it is running.
     fn hides(&self, notification: &Notification) -> bool {
-        self.rules.borrow().iter().fold(false, |so_far, rule| rule(Ctx::lasting(), notification) | so_far)
+        if self.is_in_rule.replace(true) {
+            return true;
+        }
+        let rules = self.rules.borrow();
+        let is_hidden = rules.iter().fold(false, |so_far, rule| rule(Ctx::lasting(), notification) | so_far);
+        self.is_in_rule.set(false);
+        is_hidden
     }
 
     fn restore(&self) {
