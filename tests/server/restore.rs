@@ -326,9 +326,10 @@ fn hold_swap(cluster: &mut Cluster, entry: i64, least: u64) -> (usize, Connectio
     panic!("each swap was over before its node was stopped");
 }
 
-/// At the first event in a database, the module looks for the seal of a restore there. Redis 7.0 announces the miss.
+/// At the first keyspace event in a database, the module looks up the key that marks a restore's scratch database.
+/// Redis 7.0 raises a `keymiss` event for that lookup, while the module is still handling the first event.
 #[test]
-fn an_expiry_can_be_the_first_event_of_a_database() {
+fn an_expiry_in_database_3_is_announced_and_does_not_crash_the_leader() {
     let _serial = serial(seconds(120));
     let cluster = Cluster::start_with(&Options { size: 1, ..Options::default() });
     let (mut client, mut listener) = (cluster.connect(0), cluster.connect(0));

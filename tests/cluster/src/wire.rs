@@ -102,7 +102,7 @@ pub fn parse(bytes: &[u8]) -> io::Result<Option<(Value, usize)>> {
 #[derive(Default)]
 struct Parser {
     position: usize,
-    /// The arrays that are not complete yet, the outermost first: the elements so far, and the full length.
+    /// A stack of the unfinished arrays. Each item holds the elements parsed so far and the expected number of elements.
     open_arrays: Vec<(Vec<Value>, usize)>,
 }
 
@@ -123,7 +123,8 @@ impl Parser {
         Ok(None)
     }
 
-    /// Adds `value` to the innermost array, and closes the arrays that are then full. Returns the complete reply.
+    /// Adds `value` to the innermost array, and closes the arrays that are then full. Returns the reply once the
+    /// outermost array is closed, and `None` until then.
     fn add(&mut self, mut value: Value) -> Option<Value> {
         while let Some((mut elements, count)) = self.open_arrays.pop() {
             elements.push(value);
@@ -143,7 +144,8 @@ enum Token {
     ArrayOf(usize),
 }
 
-/// The token at the start of `bytes` and its length, or `None` when the token is not complete yet.
+/// Reads one scalar or array header from the start of `bytes`. Returns it with its length in bytes, or `None` if more
+/// bytes are needed.
 fn read_token(bytes: &[u8]) -> io::Result<Option<(Token, usize)>> {
     let Some(line_end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
     let malformed = |what: &str| {
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_ends_before_the_next_reply() {
+    fn parse_returns_only_the_first_of_two_replies() {
         assert_eq!(parse(&[NESTED, b"+OK\r\n"].concat()).unwrap(), Some((nested(), NESTED.len())));
     }
 

@@ -44,6 +44,7 @@ struct Screen {
     /// The value of the setting, while `flags` is altered.
     configured: Cell<Option<c_int>>,
     rules: RefCell<Vec<Rule>>,
+    /// True while [`Screen::hides`] runs the rules.
     is_in_rule: Cell<bool>,
     recorder: RefCell<Option<Recorder>>,
     /// The server calls [`on_event`].

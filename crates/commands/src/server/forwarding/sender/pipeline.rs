@@ -23,7 +23,7 @@ const MAX_BYTES: usize = 1 << 20;
 const OK: &[u8] = b"+OK\r\n";
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 const ABORTED: &[u8] = b"-EXECABORT Transaction discarded because of previous errors.\r\n";
-/// How a server begins its reply to an `EXEC` that it refuses. The cause follows.
+/// The prefix of Redis's error for a rejected `EXEC`. The text of the underlying error is appended to it.
 const ABORTED_BECAUSE: &str = "-EXECABORT Transaction discarded because of:";
 
 /// The errors of `WATCH` that the commands on its keys will get as well.
@@ -65,10 +65,10 @@ pub enum Refusal {
     Error(String),
 }
 
-/// A transaction whose `MULTI` no leader has taken.
+/// A transaction that this node rejects, because no leader has accepted its `MULTI`.
 struct Aborted {
     refusal: Refusal,
-    /// Whether a command of the transaction has been answered with the refusal. `MULTI` itself is answered with `OK`.
+    /// Whether the client has seen `refusal` yet. `MULTI` gets `OK`, so the first queued command carries the error.
     is_reported: bool,
 }
 
