@@ -56,6 +56,8 @@ pub struct Chronicle {
     /// What has held since the last look, if only for a moment.
     seen: BTreeSet<Circumstance>,
     leaders: BTreeSet<usize>,
+    /// The nodes that have logged the start of a slow script, until [`take_busy_nodes`](Self::take_busy_nodes).
+    busy: BTreeSet<usize>,
     /// For each node, the process at the last look and the bytes of its log that were read.
     processes: BTreeMap<usize, (Option<i32>, u64)>,
 }
@@ -70,6 +72,7 @@ impl Default for Chronicle {
             open: BTreeMap::new(),
             seen: BTreeSet::new(),
             leaders: BTreeSet::new(),
+            busy: BTreeSet::new(),
             processes: BTreeMap::new(),
         }
     }
@@ -115,7 +118,14 @@ impl Chronicle {
             self.note(Circumstance::Loads(node));
         } else if line.contains("> snapshot of entry") {
             self.note(Circumstance::Compacts(node));
+        } else if line.contains("Slow script detected") {
+            self.busy.insert(node);
         }
+    }
+
+    /// The nodes that have begun to answer `-BUSY` since the last call. No server logs when it stops doing so.
+    pub fn take_busy_nodes(&mut self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.busy)
     }
 
     /// Ends a look. What was noted counts for the whole time since the last one.

@@ -1,8 +1,9 @@
 //! Writes the faults into the chronicle.
 
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
-use super::{Nemesis, Undo};
+use super::{Nemesis, Undo, REPLY, TICK};
 use crate::chronicle::Circumstance;
 
 impl Nemesis<'_> {
@@ -10,6 +11,21 @@ impl Nemesis<'_> {
     pub(super) fn during_errand(&mut self, what: Circumstance) {
         self.chronicle.note(what);
         self.lasting.extend(self.errands.last().map(|errand| (what, errand.thread().id())));
+    }
+
+    /// Notes a slow script for as long as the node answers `-BUSY`. The script's own client cannot tell how long that
+    /// is: the client may give up before the script ends, or even before it begins.
+    fn watch_slow_script(&mut self, node: usize) {
+        let (port, roster) = (self.fleet.port(node), self.fleet.roster.clone());
+        let deadline = Instant::now() + REPLY;
+        self.errands.push(std::thread::spawn(move || {
+            let is_busy = || roster.ask(port, "PING", REPLY).is_some_and(|reply| reply.is_error("BUSY "));
+            while Instant::now() < deadline && is_busy() {
+                std::thread::sleep(5 * TICK);
+            }
+            Ok(())
+        }));
+        self.during_errand(Circumstance::SlowScript);
     }
 
     /// Notes all that holds now.
@@ -42,6 +58,7 @@ impl Nemesis<'_> {
             ];
             holding.extend(states.into_iter().filter_map(|(holds, what)| holds.then_some(what)));
         }
+        self.chronicle.take_busy_nodes().into_iter().for_each(|node| self.watch_slow_script(node));
         holding.into_iter().for_each(|what| self.chronicle.note(what));
         self.chronicle.turn_page();
     }
