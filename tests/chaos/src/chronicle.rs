@@ -10,7 +10,7 @@ use std::time::Instant;
 /// Nodes are named by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Circumstance {
-    /// It was killed or told to shut down, or its disk has ended it.
+    /// It was killed or told to shut down, it has crashed, or its disk has ended it.
     Down(usize),
     AskedToGo(usize),
     /// It is paused or asleep, or its steady clock jumps as after a sleep of its machine.
@@ -120,6 +120,9 @@ impl Chronicle {
             self.note(Circumstance::Compacts(node));
         } else if line.contains("Slow script detected") {
             self.busy.insert(node);
+        } else if line.contains("BUG REPORT START") {
+            // A node that crashes closes its connections at once, but its process stays to write the report.
+            self.note(Circumstance::Down(node));
         }
     }
 
@@ -180,5 +183,13 @@ mod tests {
         }
         let leaderships = chronicle.spans.iter().filter(|span| span.what == Circumstance::Leads(1));
         assert_eq!(leaderships.map(|span| chronicle.lasts(span)).collect::<Vec<_>>(), [false, true]);
+    }
+
+    #[test]
+    fn a_node_is_down_from_the_start_of_its_crash_report() {
+        let mut chronicle = Chronicle::default();
+        chronicle.read(2, "=== VALKEY BUG REPORT START: Cut & paste starting from here ===");
+        chronicle.turn_page();
+        assert_eq!(chronicle.spans.iter().map(|span| span.what).collect::<Vec<_>>(), [Circumstance::Down(2)]);
     }
 }
