@@ -660,46 +660,55 @@ fn a_transaction_that_is_begun_during_a_hand_over_is_sent_on() {
     );
 }
 
-/// Clients of the leader and of a follower send a part before the seal, and the rest behind it.
-#[test]
-fn with_forwarding_a_transaction_that_meets_the_seal_is_executed_once() {
+/// Clients of the leader and of a follower send a part of a transaction before the seal, and the rest behind it. Checks
+/// all their replies, and returns the answer to the transfer.
+fn send_transactions_across_seal(resumes_target: bool) -> Value {
     const REPLIES: [&str; 6] = ["OK", "(nil)", "OK", "QUEUED", "1", "2"];
-    let _serial = serial(seconds(120));
     let mut options = unhurried("6000");
     options.module_arguments.extend(["follower-proxy=yes", "leader-wait-ms=60000"].map(String::from));
-    for is_handed in [true, false] {
-        let mut cluster = Cluster::start_with(&options);
-        let (leader, target) = (cluster.serving_leader(), cluster.follower());
-        let (mut asking, mut clients) = (cluster.connect(leader), Vec::new());
-        for node in [leader, 3 - leader - target] {
-            for before in [0..0, 0..1, 0..2, 0..3, 0..4, 2..2, 2..3, 2..4] {
-                let (mut client, key) = (cluster.connect(node), format!("{node}:{before:?}"));
-                let lines =
-                    ["WATCH k", "GET k", "MULTI", "INCR k", "EXEC", "INCR k"].map(|it| it.replace('k', &key));
-                before.clone().for_each(|at| assert_eq!(client.run(&lines[at]).text(), REPLIES[at]));
-                clients.push((client, lines, before.end));
-            }
-        }
-        cluster.wait_converged();
-        seal(&mut cluster, leader, target, &mut asking);
-        for (client, lines, sent) in &mut clients {
-            send_all(client, &lines.each_ref().map(String::as_str)[*sent..]);
-        }
-        if is_handed {
-            std::thread::sleep(millis(300));
-            cluster.server(target).resume();
-        }
-        let reply = asking.receive().expect("an answer to the transfer");
-        assert_eq!(is_handed_over(&reply), is_handed, "{reply}");
-        for (client, lines, sent) in &mut clients {
-            assert_eq!(
-                receive_all(client, REPLIES.len() - *sent),
-                REPLIES[*sent..],
-                "{}, after {reply}",
-                lines[0]
-            );
+    let mut cluster = Cluster::start_with(&options);
+    let (leader, target) = (cluster.serving_leader(), cluster.follower());
+    let (mut asking, mut clients) = (cluster.connect(leader), Vec::new());
+    for node in [leader, 3 - leader - target] {
+        for before in [0..0, 0..1, 0..2, 0..3, 0..4, 2..2, 2..3, 2..4] {
+            let (mut client, key) = (cluster.connect(node), format!("{node}:{before:?}"));
+            let lines =
+                ["WATCH k", "GET k", "MULTI", "INCR k", "EXEC", "INCR k"].map(|it| it.replace('k', &key));
+            before.clone().for_each(|at| assert_eq!(client.run(&lines[at]).text(), REPLIES[at]));
+            clients.push((client, lines, before.end));
         }
     }
+    cluster.wait_converged();
+    seal(&mut cluster, leader, target, &mut asking);
+    for (client, lines, sent) in &mut clients {
+        send_all(client, &lines.each_ref().map(String::as_str)[*sent..]);
+    }
+    if resumes_target {
+        std::thread::sleep(millis(100));
+        cluster.server(target).resume();
+    }
+    let reply = asking.receive().expect("an answer to the transfer");
+    for (client, lines, sent) in &mut clients {
+        assert_eq!(
+            receive_all(client, REPLIES.len() - *sent),
+            REPLIES[*sent..],
+            "{}, after {reply}",
+            lines[0]
+        );
+    }
+    reply
+}
+
+#[test]
+fn with_forwarding_a_transaction_that_meets_the_seal_is_executed_once() {
+    let _serial = serial(seconds(240));
+    // The seal writes receipts, which the target must store within 1.5 s. A busy machine can resume the target too late
+    // for that, so the hand-over gets several attempts.
+    let mut replies = std::iter::repeat_with(|| send_transactions_across_seal(true)).take(4);
+    let reply = replies.find(|reply| !reply.text().contains("could not be committed in time"));
+    assert!(reply.as_ref().is_some_and(is_handed_over), "{reply:?}");
+    let reply = send_transactions_across_seal(false);
+    assert!(!is_handed_over(&reply), "{reply}");
 }
 
 /// The server counts the backlog as used memory, up to its size.

@@ -168,10 +168,7 @@ impl Story {
         self.nodes.order(SOURCE, "SET own:brief v PX 1");
         self.keep_news("LAPSE");
 
-        let mut writer = self.nodes.server(SOURCE).connect();
-        let turn = [encode(&["EVAL", LONG_WRITE, "1", "own:long"]), encode(&["DEL", "own:long"])];
-        writer.send_raw(&turn.concat()).unwrap();
-        assert_eq!([(); 2].map(|()| writer.receive().unwrap())[1].integer(), 1);
+        self.split_turn();
         self.keep_news("SPLIT");
 
         // Imitate a gateway that was disconnected for so long that the joiner has purged the gateway's next entry.
@@ -182,6 +179,26 @@ impl Story {
         self.nodes.until(SOURCE, "RAFT.ROTATE_SECRET", "OK");
         self.keep_news("LOGIN");
         self.nodes.kill(GATEWAY);
+    }
+
+    /// Makes the long write until the joiner tells the gateway of a split turn.
+    ///
+    /// On a busy machine, that write can delay the leader's heartbeats, and the gateway then taps another member for a
+    /// while. This function returns when the gateway taps the joiner again.
+    fn split_turn(&self) {
+        let nodes = &self.nodes;
+        let member = format!("raft_gateway_member:{}", address(JOINER));
+        let taps_joiner = || nodes.order(GATEWAY, "INFO raft").text().contains(&member);
+        let has_told = || nodes.tap.has_seen(address(JOINER), "SPLIT");
+        let turn = [encode(&["EVAL", LONG_WRITE, "1", "own:long"]), encode(&["DEL", "own:long"])];
+        wait_for("the joiner to tell of a split turn", 3 * PATIENCE, || {
+            let mut writer = nodes.server(SOURCE).connect();
+            writer.send_raw(&turn.concat()).unwrap();
+            assert_eq!([(); 2].map(|()| writer.receive().unwrap())[1].integer(), 1);
+            wait_for("the gateway to be told, or to leave", PATIENCE, || has_told() || !taps_joiner());
+            wait_for("the gateway to tap the joiner", PATIENCE, taps_joiner);
+            has_told()
+        });
     }
 
     /// Collects the last remark of each kind in the leader's log. Only the text of the remarks is kept, because the

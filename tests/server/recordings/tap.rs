@@ -276,11 +276,13 @@ impl Tap {
 
     /// Waits for a request or an answer at `to` that contains `text`. The call need not be complete.
     pub fn wait_seen(&self, to: SocketAddr, text: &str) {
+        wait_for(&format!("'{text}' at {to}"), PATIENCE, || self.has_seen(to, text));
+    }
+
+    pub fn has_seen(&self, to: SocketAddr, text: &str) -> bool {
         let has_it =
             |it: &Connection| it.requests.iter().chain(&it.replies).any(|it| it.text().contains(text));
-        wait_for(&format!("'{text}' at {to}"), PATIENCE, || {
-            self.shared.lock().connections.iter().any(|it| it.to == to && has_it(it))
-        });
+        self.shared.lock().connections.iter().any(|it| it.to == to && has_it(it))
     }
 
     /// The calls to the addresses that `is_wanted` accepts, grouped by connection.
