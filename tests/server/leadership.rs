@@ -660,8 +660,8 @@ fn a_transaction_that_is_begun_during_a_hand_over_is_sent_on() {
     );
 }
 
-/// Clients of the leader and of a follower send a part of a transaction before the seal, and the rest behind it. Checks
-/// all their replies, and returns the answer to the transfer.
+/// Clients of the leader and of a follower begin transactions. They send the rest after the leader has stopped executing
+/// commands for a hand-over (see [`seal`]). Checks all their replies, and returns the reply to `RAFT.TRANSFER_LEADER`.
 fn send_transactions_across_seal(resumes_target: bool) -> Value {
     const REPLIES: [&str; 6] = ["OK", "(nil)", "OK", "QUEUED", "1", "2"];
     let mut options = unhurried("6000");
@@ -702,8 +702,8 @@ fn send_transactions_across_seal(resumes_target: bool) -> Value {
 #[test]
 fn with_forwarding_a_transaction_that_meets_the_seal_is_executed_once() {
     let _serial = serial(seconds(240));
-    // The seal writes receipts, which the target must store within 1.5 s. A busy machine can resume the target too late
-    // for that, so the hand-over gets several attempts.
+    // Here the hand-over appends log entries, which the paused target must store within 1.5 s. On a busy machine the
+    // test can resume the target too late for that, so the test tries up to four times.
     let mut replies = std::iter::repeat_with(|| send_transactions_across_seal(true)).take(4);
     let reply = replies.find(|reply| !reply.text().contains("could not be committed in time"));
     assert!(reply.as_ref().is_some_and(is_handed_over), "{reply:?}");

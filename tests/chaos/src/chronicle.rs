@@ -10,7 +10,7 @@ use std::time::Instant;
 /// Nodes are named by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Circumstance {
-    /// It was killed or told to shut down, it has crashed, or its disk has ended it.
+    /// The node is not running: it was killed, was shut down, has crashed, or has exited after a disk error.
     Down(usize),
     AskedToGo(usize),
     /// It is paused or asleep, or its steady clock jumps as after a sleep of its machine.
@@ -56,7 +56,7 @@ pub struct Chronicle {
     /// What has held since the last look, if only for a moment.
     seen: BTreeSet<Circumstance>,
     leaders: BTreeSet<usize>,
-    /// The nodes that have logged the start of a slow script, until [`take_busy_nodes`](Self::take_busy_nodes).
+    /// The nodes that have logged a slow script. [`take_busy_nodes`](Self::take_busy_nodes) empties this set.
     busy: BTreeSet<usize>,
     /// For each node, the process at the last look and the bytes of its log that were read.
     processes: BTreeMap<usize, (Option<i32>, u64)>,
@@ -126,7 +126,8 @@ impl Chronicle {
         }
     }
 
-    /// The nodes that have begun to answer `-BUSY` since the last call. No server logs when it stops doing so.
+    /// Returns the nodes that have logged a slow script since the last call. A server does not log the end of a script,
+    /// so the caller must ask the server.
     pub fn take_busy_nodes(&mut self) -> BTreeSet<usize> {
         std::mem::take(&mut self.busy)
     }

@@ -181,7 +181,7 @@ impl Story {
         self.nodes.kill(GATEWAY);
     }
 
-    /// Makes the long write until the joiner tells the gateway of a split turn.
+    /// Runs [`LONG_WRITE`] at the leader, and repeats it until the joiner has sent the gateway a `SPLIT` line.
     ///
     /// On a busy machine, that write can delay the leader's heartbeats, and the gateway then taps another member for a
     /// while. This function returns when the gateway taps the joiner again.

@@ -13,8 +13,8 @@ impl Nemesis<'_> {
         self.lasting.extend(self.errands.last().map(|errand| (what, errand.thread().id())));
     }
 
-    /// Notes a slow script for as long as the node answers `-BUSY`. The script's own client cannot tell how long that
-    /// is: the client may give up before the script ends, or even before it begins.
+    /// Records a slow script in the chronicle until the node stops answering `PING` with `-BUSY`. The client that sent
+    /// the script cannot report its end, because that client may have timed out long before.
     fn watch_slow_script(&mut self, node: usize) {
         let (port, roster) = (self.fleet.port(node), self.fleet.roster.clone());
         let deadline = Instant::now() + REPLY;
