@@ -80,7 +80,8 @@ impl Connection {
             Ok(true) => Ok(()),
             Err(error) if error.cause != Cause::Timeout => Err(error),
             _ => Err(protocol_error(format!(
-                "{} does not answer in TLS: with raft.tls-enabled yes a node is asked on its tls-port",
+                "{} does not answer in TLS: with raft.tls-enabled yes a node is asked on its tls-port; \
+                 if this is that port, the node may be overloaded",
                 self.address
             ))),
         }
