@@ -4,8 +4,8 @@
 use crate::gateway::{forwarding, ready, setup};
 use crate::upgrade::released_module;
 use cluster::{
-    holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
-    PATIENCE,
+    holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup,
+    Value, PATIENCE,
 };
 use std::time::Instant;
 
@@ -247,4 +247,53 @@ fn pubsub_counts_keep_their_old_behaviour_with_release_0_4() {
         cluster.connect(follower).run("RAFT.STATUS").to_string().contains("GATEWAY")
     });
     expect(&mut cluster.connect(leader), "RAFT.HEALTH CLUSTER", "healthy");
+}
+
+/// The other servers take their subscriptions to the new leader, so the old leader's counts are too low.
+#[test]
+fn pubsub_is_not_answered_by_a_former_leader() {
+    let _serial = serial(seconds(180));
+    let (cluster, [leader, successor, late]) = plain_members();
+    let ids = cluster.ids();
+    let _subscriber = after(cluster.connect(successor), "SUBSCRIBE c");
+    let mut client = cluster.connect(late);
+    expect(&mut client, "PUBSUB NUMSUB c", "c 1");
+
+    for other in [leader, successor] {
+        cluster.proxy().set(ids[other], ids[late], Fault::Stall);
+    }
+    let mut admin = after(cluster.connect(leader), &format!("RAFT.TRANSFER_LEADER {}", ids[successor]));
+    wait_for("the successor to close its report connection", PATIENCE, || reports_at(&mut admin) <= 1);
+    assert_count_waits_until_healed(&cluster, &mut client);
+}
+
+/// The other members may have elected a new leader already.
+#[test]
+fn pubsub_is_not_answered_by_a_leader_without_a_majority() {
+    let _serial = serial(seconds(180));
+    let (cluster, [leader, first, second]) = plain_members();
+    let _subscriber = after(cluster.connect(first), "SUBSCRIBE c");
+    let mut client = cluster.connect(second);
+    expect(&mut client, "PUBSUB NUMSUB c", "c 1");
+
+    cluster.stall_commits(&cluster.ids(), leader);
+    assert_count_waits_until_healed(&cluster, &mut client);
+}
+
+/// Starts three members that pose as plain servers, behind a proxy. Returns their numbers, with the leader first.
+fn plain_members() -> (Cluster, [usize; 3]) {
+    let module_arguments = vec!["plain-server=yes".into()];
+    let mut cluster = calm(Options { proxied: true, module_arguments, ..Options::default() });
+    let leader = cluster.leader();
+    (cluster, [0, 1, 2].map(|offset| (leader + offset) % 3))
+}
+
+fn assert_count_waits_until_healed(cluster: &Cluster, client: &mut Connection) {
+    client.send(&["PUBSUB", "NUMSUB", "c"]).unwrap();
+    client.set_timeout(seconds(1)).unwrap();
+    let early = client.receive();
+    assert!(early.is_err(), "a node that may not lead has answered: {early:?}");
+    cluster.proxy().heal_all();
+    client.set_timeout(seconds(60)).unwrap();
+    assert_eq!(words(&client.receive().unwrap()), ["c", "1"]);
 }

@@ -13,10 +13,10 @@ use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output::{self, Unread};
 use crate::resp::Part;
-use crate::server::gate::Gate;
+use crate::server::gate::{Gate, Shows};
 use crate::server::registry::{
     Change, Effect, Host, Kind, Leader, Outcome, Query, Registry, Reporter, Request, Role, Sender,
-    Subscription, Subscriptions, View,
+    Subscription, Subscriptions, View, NOT_LEADING,
 };
 use crate::server::routing::leader_elsewhere;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -262,7 +262,12 @@ pub fn serve(ctx: &Ctx, state: &Serving, words: &[&Str]) -> Done {
             result.map_or_else(|error| ctx.reply_error(error), |_| ctx.reply_status("OK"))
         }
         Some(_) if state.is_in_command() => ctx.reply_error(BUSY),
-        Some(Request::Pubsub(query)) => answer_here(ctx, state, &query),
+        Some(Request::Pubsub(_)) if !state.gate.is_open() => ctx.reply_error(NOT_LEADING),
+        Some(Request::Pubsub(query)) => {
+            // As for a read of no key, the reply waits until the leadership is confirmed.
+            state.gate.hold_caller(ctx, Shows::Keys, &[]);
+            answer_here(ctx, state, &query)
+        }
         Some(Request::Keyspace) => {
             ctx.reply_result(ctx.call(&["INFO", "keyspace"]).map_err(|it| format!("ERR {it}")))
         }

@@ -30,6 +30,6 @@ mod tests;
 
 pub use counts::{Kind, Subscription};
 pub use reporter::{Effect, Host, Leader, Outcome, Reporter, View};
-pub use request::{Query, Report, Request, Role, Sender, VERB};
+pub use request::{Query, Report, Request, Role, Sender, NOT_LEADING, VERB};
 pub use subscriptions::{Change, Subscriptions};
 pub use table::Registry;

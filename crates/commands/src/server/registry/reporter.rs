@@ -9,7 +9,7 @@
 //! silent for [`PATIENCE_US`].
 
 use super::counts::Subscription;
-use super::request::{Report, Request, Role, Sender};
+use super::request::{Report, Request, Role, Sender, NOT_LEADING};
 use crate::link::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use crate::model::bridge::{ToLinks, REPORT_CONNECTION};
 use bytes::Bytes;
@@ -27,6 +27,8 @@ pub(super) const LINGER_US: u64 = 1_000_000;
 pub(super) const TIMEOUT_US: u64 = 5_000_000;
 /// After a change of leader, `PUBSUB` waits this long for the other servers to report their subscriptions.
 pub(super) const SETTLE_US: u64 = 300_000;
+/// The pause before a query that got [`NOT_LEADING`] is sent again.
+pub(super) const REPEAT_US: u64 = 50_000;
 /// The pause after a failure grows by `PAUSE_STEP_US` up to `MAX_PAUSE_US`. The first retry has no pause.
 const PAUSE_STEP_US: u64 = 100_000;
 const MAX_PAUSE_US: u64 = 1_000_000;
@@ -86,15 +88,18 @@ pub enum Effect<W> {
 struct Question<W> {
     request: Request,
     until_us: u64,
+    /// The question is not sent before this time.
+    repeat_us: u64,
     /// `None` once the client has its answer.
     waiter: Option<W>,
 }
 
 impl<W> Question<W> {
-    /// Whether the question must still wait for the other servers' reports. A question that might time out meanwhile
-    /// does not wait.
+    /// Whether the question must still wait for the other servers' reports, or for its next attempt. A question that
+    /// might time out meanwhile does not wait for the reports.
     fn is_early(&self, now_us: u64, settled_us: u64) -> bool {
-        now_us < settled_us && self.request != Request::Keyspace && self.until_us >= settled_us + SETTLE_US
+        let awaits_reports = self.request != Request::Keyspace && self.until_us >= settled_us + SETTLE_US;
+        now_us < self.repeat_us || awaits_reports && now_us < settled_us
     }
 }
 
@@ -193,7 +198,7 @@ impl<W> Reporter<W> {
     /// `waiter` gets one [`Effect::Answer`], after `wait_us` at the latest.
     pub fn ask(&mut self, request: Request, waiter: W, now_us: u64, wait_us: u64) {
         let until_us = now_us + wait_us.max(PATIENCE_US);
-        self.questions.push_back(Question { request, until_us, waiter: Some(waiter) });
+        self.questions.push_back(Question { request, until_us, repeat_us: 0, waiter: Some(waiter) });
     }
 
     /// Takes a report of the forwarding links on [`REPORT_CONNECTION`].
@@ -346,8 +351,7 @@ impl<W> Reporter<W> {
     fn on_reply(&mut self, reply: Bytes, now_us: u64) {
         let Some(batch) = &mut self.batch else { return };
         if std::mem::replace(&mut batch.is_report_answered, true) {
-            let waiter = self.round.questions.pop_front().and_then(|question| question.waiter);
-            self.effects.extend(waiter.map(|waiter| Effect::Answer(waiter, Outcome::Reply(reply))));
+            self.on_answer(reply, now_us);
         } else if reply.starts_with(b"-") {
             // A leader that does not know the request is not asked again, because an upgrade would bring a new term.
             return self.decline(if reply.starts_with(UNKNOWN_REQUEST) {
@@ -362,6 +366,17 @@ impl<W> Reporter<W> {
         }
         if !self.round.unsent.is_empty() || self.round.questions.is_empty() {
             self.batch = None;
+        }
+    }
+
+    /// Takes the reply to the round's first question.
+    fn on_answer(&mut self, reply: Bytes, now_us: u64) {
+        let Some(question) = self.round.questions.pop_front() else { return };
+        if reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(NOT_LEADING.as_bytes())) {
+            // The connection stays open, because the node may be a new leader that needs this server's subscriptions.
+            self.questions.push_back(Question { repeat_us: now_us + REPEAT_US, ..question });
+        } else if let Some(waiter) = question.waiter {
+            self.effects.push(Effect::Answer(waiter, Outcome::Reply(reply)));
         }
     }
 

@@ -8,6 +8,9 @@
 //!
 //! A count replaces the count that the same connection has reported for that name. Release 0.4 answers a report with
 //! "wrong number of arguments".
+//!
+//! Only a confirmed leader answers `PUBSUB`. Each server takes its subscriptions to a new leader as soon as it hears of
+//! the election, so a former leader's counts are too low. Any other node replies with [`NOT_LEADING`].
 
 use super::counts::{Kind, Subscription};
 use super::reporter::MAX_NAME_BYTES;
@@ -19,6 +22,8 @@ use bytes::Bytes;
 
 /// The handshake has a user name at this position. User names contain no space, so the two cannot be confused.
 pub const VERB: &[u8] = b"raft registry";
+/// The error after which the sender repeats its query. The sender's client never sees this error.
+pub const NOT_LEADING: &str = "TRYAGAIN this node's registry does not count for the cluster now";
 
 const KINDS: [&[u8]; 3] = [b"channel", b"pattern", b"shard"];
 const ROLES: [(Role, &[u8]); 3] =

@@ -179,6 +179,27 @@ fn new_leader_and_new_connection_get_all_subscriptions_and_the_open_queries() {
 }
 
 #[test]
+fn query_is_repeated_on_the_same_connection_until_a_leader_answers_or_time_runs_out() {
+    let refuse = |stage: &mut Stage| {
+        stage.end(BatchOutcome::Replies(vec!["+OK\r\n".into(), format!("-{NOT_LEADING}\r\n").into()]))
+    };
+    let mut stage = Stage::new(Role::Gateway);
+    stage.ask(8, Request::Pubsub(Query::Patterns));
+    refuse(&mut stage);
+    stage.pass(REPEAT_US - 1);
+    assert!(stage.batch.is_none() && stage.is_connected && stage.answers.is_empty());
+    stage.pass(1);
+    stage.reply(&["+OK\r\n", ":2\r\n"]);
+
+    stage.ask(9, Request::Pubsub(Query::Patterns));
+    for _ in 0..3 * PATIENCE_US / REPEAT_US {
+        refuse(&mut stage);
+        stage.pass(REPEAT_US);
+    }
+    assert_eq!(stage.answers, [(8, Outcome::Reply(":2\r\n".into())), (9, Outcome::NoLeader)]);
+}
+
+#[test]
 fn server_without_subscribers_keeps_no_connection() {
     let mut member = Stage::new(Role::Member);
     member.pass(10 * IDLE_PERIOD_US);
