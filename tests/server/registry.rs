@@ -249,7 +249,8 @@ fn pubsub_counts_keep_their_old_behaviour_with_release_0_4() {
     expect(&mut cluster.connect(leader), "RAFT.HEALTH CLUSTER", "healthy");
 }
 
-/// The other servers take their subscriptions to the new leader, so the old leader's counts are too low.
+/// After a hand-over, the former leader no longer counts the subscribers of the other servers. A follower that has not
+/// heard of the hand-over still asks the former leader, and must not pass that low count on to its client.
 #[test]
 fn pubsub_is_not_answered_by_a_former_leader() {
     let _serial = serial(seconds(180));
@@ -267,7 +268,8 @@ fn pubsub_is_not_answered_by_a_former_leader() {
     assert_count_waits_until_healed(&cluster, &mut client);
 }
 
-/// The other members may have elected a new leader already.
+/// A leader that is cut off cannot know whether the other servers now report their subscribers to a new leader. Its
+/// count may be too low, so its reply must wait for a majority.
 #[test]
 fn pubsub_is_not_answered_by_a_leader_without_a_majority() {
     let _serial = serial(seconds(180));
@@ -280,7 +282,8 @@ fn pubsub_is_not_answered_by_a_leader_without_a_majority() {
     assert_count_waits_until_healed(&cluster, &mut client);
 }
 
-/// Starts three members that pose as plain servers, behind a proxy. Returns their numbers, with the leader first.
+/// Starts three members with `plain-server=yes`, whose links a test can stall. Returns the cluster and the members'
+/// indexes, with the leader first.
 fn plain_members() -> (Cluster, [usize; 3]) {
     let module_arguments = vec!["plain-server=yes".into()];
     let mut cluster = calm(Options { proxied: true, module_arguments, ..Options::default() });
