@@ -37,6 +37,9 @@ const SHORT_PERIOD: Duration = Duration::from_millis(100);
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a folder that is ahead of the cluster, and for entries that the node does not give.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// At most this much of the time between two reads of the folder counts as time in which the folder was ahead. In a
+/// longer gap the whole process may have stood still, so that the node could not learn of newer entries.
+const LONGEST_GAP: Duration = Duration::from_secs(10);
 
 /// The node and the clocks. `bridge/backups.rs` of the node describes the requests.
 pub trait Source {
@@ -82,8 +85,9 @@ struct State {
     entries_failure: Option<String>,
     /// The ends of the folder's chains that the log has confirmed.
     confirmed: Vec<Reach>,
-    /// Since when the folder has had entries that the cluster lacks.
-    ahead_since: Option<Duration>,
+    /// For how long the folder has had entries that the cluster lacks, and when that was last seen. Only the time
+    /// counts in which the node would have heard of those entries from its leader.
+    ahead: Option<(Duration, Duration)>,
     /// The last entry that this node has saved.
     own_end: Option<u64>,
     /// An entry that was committed at that time, and is not saved yet.
@@ -254,9 +258,13 @@ impl State {
         }
         let last = ends.last().map_or(0, |end| end.index);
         let is_ahead = self.view.current.is_some_and(|current| current < last);
-        self.ahead_since = is_ahead.then(|| self.ahead_since.unwrap_or(source.now()));
-        match self.ahead_since {
-            Some(since) if source.now() - since >= TIMEOUT => Err(foreign(last)),
+        let now = source.now();
+        let (lasted, seen_at) = self.ahead.unwrap_or((Duration::ZERO, now));
+        let counted =
+            if self.view.is_leader_excused { Duration::ZERO } else { (now - seen_at).min(LONGEST_GAP) };
+        self.ahead = is_ahead.then(|| (lasted + counted, now));
+        match self.ahead {
+            Some((lasted, _)) if lasted >= TIMEOUT => Err(foreign(last)),
             _ => Ok(last <= self.view.commit),
         }
     }

@@ -3,6 +3,7 @@
 use super::stage::{Node, Stage, START};
 use super::*;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 #[test]
 fn the_schedule_covers_the_retention_and_leaves_other_files_alone() {
@@ -256,6 +257,26 @@ fn a_folder_with_other_entries_than_the_log_is_not_touched() {
         node.failure()
     );
     assert_eq!((sizes(), node.forks()), (before, 0));
+}
+
+#[test]
+fn a_folder_is_foreign_only_if_it_stays_ahead_for_a_minute_in_which_the_node_hears_its_leader() {
+    let stage = Stage::new();
+    stage.pass(50, &mut [&mut stage.start(1)]);
+    // The second node shares the folder, and has not heard of the last entries.
+    stage.log.borrow_mut().truncate(90);
+    let mut node = stage.start(2);
+    let mut failure_after = |seconds, is_leader_excused| {
+        stage.paused.set(stage.paused.get() + Duration::from_secs(seconds));
+        node.change(|view| view.is_leader_excused = is_leader_excused);
+        node.idle();
+        node.failure()
+    };
+    assert_eq!(failure_after(1, false), "");
+    assert_eq!(failure_after(3600, false), "", "the process has stood still");
+    (0..60).for_each(|_| assert_eq!(failure_after(1, true), "", "the leader has announced a fork"));
+    (0..49).for_each(|_| assert_eq!(failure_after(1, false), ""));
+    assert!(failure_after(1, false).contains("has an entry 100 that this cluster does not have"));
 }
 
 #[test]

@@ -60,6 +60,9 @@ pub struct View {
     pub commit: Index,
     /// The last entry that a backup begun now must hold, unless the node hears no leader.
     pub current: Option<Index>,
+    /// The leader has announced a fork, so the node does not expect to hear it. If the node is cut off meanwhile,
+    /// `current` grows old.
+    pub is_leader_excused: bool,
     /// Why the node can give no snapshot now.
     pub obstacle: Option<&'static str>,
     /// The number of live members that take backups, and whose turn comes before this node's.

@@ -107,6 +107,21 @@ fn a_backup_disk_that_hangs_is_reported_and_nobody_waits_for_it() {
 }
 
 #[test]
+fn a_pause_of_the_whole_process_is_not_taken_for_a_backup_disk_that_hangs() {
+    let mut leader = leader_with_backups();
+    leader.report(Report::default());
+    leader.pass(20);
+    leader.world.now_us += 3_600_000_000;
+    leader.acknowledge(2);
+    leader.acknowledge(3);
+    leader.turn();
+    leader.pass(99);
+    assert_eq!(leader.node.backups.facts().failure, "");
+    leader.pass(1);
+    assert!(leader.node.backups.facts().failure.contains("has not answered"));
+}
+
+#[test]
 fn a_log_that_hangs_is_not_taken_for_the_disk_of_the_backups() {
     let mut leader = leader_with_backups();
     leader.commit("old", 1);

@@ -21,6 +21,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 const ENTRY_BYTES: usize = 256;
 /// The backup thread hangs if it gives no sign of life for this long.
 const SILENCE_US: u64 = 60_000_000;
+/// A gap this long between two turns means that the whole process has stood still. That time is no silence.
+const OWN_STALL_US: u64 = 10_000_000;
 const HANGS: &str = "the disk of raft.backup-dir has not answered for a minute";
 const LOG_HANGS: &str = "the disk of the log has not answered for a minute";
 
@@ -31,6 +33,7 @@ pub(crate) struct Backups {
     report: Report,
     /// When the backup thread last gave a sign of life, or was given the entries that it waited for.
     heard_us: u64,
+    turned_us: u64,
     /// The requests of `RAFT.BACKUP NOW`, in order.
     waiting: Vec<Ticket>,
     /// The entries that the backup thread waits for.
@@ -45,6 +48,7 @@ pub(super) struct View<'a> {
     pub raft: &'a Raft,
     /// The last entry that a backup begun now must hold, if a leader is heard.
     pub current: Option<Index>,
+    pub is_leader_excused: bool,
     /// The free space that the next snapshot needs.
     pub next_snapshot_bytes: u64,
     pub is_copy: bool,
@@ -98,6 +102,10 @@ impl Backups {
         }
         if !self.are_on() {
             return effects;
+        }
+        let gap_us = now_us - std::mem::replace(&mut self.turned_us, now_us);
+        if gap_us >= OWN_STALL_US {
+            self.heard_us = (self.heard_us + gap_us).min(now_us);
         }
         let hangs = now_us - self.heard_us >= SILENCE_US;
         let hang = if self.wanted.is_some() { LOG_HANGS } else { HANGS };
@@ -197,6 +205,7 @@ impl Backups {
             base: raft.base().index,
             commit: raft.commit(),
             current,
+            is_leader_excused: view.is_leader_excused,
             obstacle,
             rank: peers.iter().filter(|(id, _)| order(*id) < order(place.node)).count() as u32,
             is_peer_busy: peers.iter().any(|(_, facts)| facts.is_busy),

@@ -141,6 +141,10 @@ impl Node {
                     settings: &self.settings,
                     raft: &self.raft,
                     current: self.current_index(),
+                    is_leader_excused: self
+                        .raft
+                        .leader()
+                        .is_some_and(|id| self.raft.is_excused(world.now_us(), id)),
                     next_snapshot_bytes: self.snapshots.needed_bytes(world.now_us()),
                     is_copy: self.copies.is_copy(),
                     is_stalled: self.is_stalled(),
