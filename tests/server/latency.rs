@@ -6,6 +6,7 @@ use cluster::{
     compile_library, holds_within, millis, seconds, serial, Cluster, Fault, Options, CALM, PATIENCE,
 };
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fs;
 use tempfile::TempDir;
 
@@ -217,4 +218,22 @@ fn slow_commands_and_forks_are_named() {
             });
         }
     }
+}
+
+/// Backups rely on this: a node's other facts are sent again with each change of its timings.
+#[test]
+fn an_idle_follower_keeps_sending_its_timings_to_another_follower() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    cluster.transfer(0);
+    let sender = format!("node 127.0.0.1:{} write ", cluster.ports()[2]);
+    let mut seen = BTreeSet::new();
+    let has_seen_many = holds_within(PATIENCE, || {
+        let status = cluster.connect(1).run("RAFT.STATUS MAP").text();
+        // The round trip is measured by the leader.
+        let timings = status.split_once(&sender).and_then(|(_, rest)| rest.split_once(" round_trip "));
+        seen.insert(timings.expect("the timings of each member").0.to_owned());
+        seen.len() > 5
+    });
+    assert!(has_seen_many, "{seen:#?}");
 }

@@ -17,6 +17,7 @@ use redisraft::backup::{BackupError, Catalog, Directory, Folder, Gap, Moment};
 use redisraft::consensus::Index;
 use redisraft::log::Kind;
 use redisraft::model::bridge::backups::Report;
+use redisraft::model::status::timings::Timings;
 use std::path::Path;
 
 /// The room that backups need beside two dumps.
@@ -195,7 +196,20 @@ impl Simulation {
                 }
             }
         }
+        if missing.is_some() {
+            self.renew_timings();
+        }
         missing
+    }
+
+    /// A real server has new timings each second, so its node repeats its facts. That corrects a peer which believes,
+    /// from a late frame, that this node is still taking a backup. The timings are modelled only at the end of a seed,
+    /// because they would hide the loss of facts that a node must repeat by itself.
+    fn renew_timings(&self) {
+        let timings = Timings { threshold_us: self.now_us() / 1_000_000, ..Timings::default() };
+        for process in self.machines.iter().flat_map(|machine| &machine.process) {
+            process.world.bridge.findings.set_timings(timings.clone());
+        }
     }
 
     fn reaches(&mut self, host: Host, wanted: Index) -> Result<(), String> {

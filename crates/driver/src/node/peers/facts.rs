@@ -9,6 +9,9 @@
 //! node. A node that has ever reported an [`Outlook`] repeats them too, because a peer that misses the end of an
 //! obstacle would avoid the node for ever. So does a node whose gateways want notifications, because that demand
 //! expires when the node is not heard.
+//!
+//! On a real server the timings change each second, also in an idle cluster, and all other facts are sent with them.
+//! Backups rely on that: a peer that has missed the end of this node's backup would wait half an interval for its turn.
 
 use crate::consensus::{Index, NodeId};
 use crate::model::node_role::NodeRole;
