@@ -34,7 +34,14 @@ impl Simulation {
     /// Whether the process on this machine may end now.
     pub fn atlas_allows_end(&self, host: Host) -> bool {
         let ends = self.machines[host].node_id().filter(|_| self.machines[host].in_memory);
-        ends.is_none_or(|id| self.atlas_allows_loss(id))
+        ends.is_none_or(|id| self.atlas_allows_loss(id) && !self.is_last_seed_of_forming_cluster(host))
+    }
+
+    /// Whether no other seed has a node while `raft.bootstrap` is still set. Without this process all seeds would look
+    /// fresh, and would rightly form a new cluster, even if the other members are a majority of the first one.
+    fn is_last_seed_of_forming_cluster(&self, host: Host) -> bool {
+        let mut members = (0..self.plan.founders).filter(|seed| self.machines[*seed].node_id().is_some());
+        !self.forming.is_formed() && members.next() == Some(host) && members.next().is_none()
     }
 
     /// Whether node `id` may be lost for good.
