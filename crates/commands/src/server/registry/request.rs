@@ -10,7 +10,8 @@
 //! "wrong number of arguments".
 //!
 //! Only a confirmed leader answers `PUBSUB`. Each server takes its subscriptions to a new leader as soon as it hears of
-//! the election, so a former leader's counts are too low. Any other node replies with [`NOT_LEADING`].
+//! the election, so a former leader's counts are too low. A leader holds its reply until a majority has confirmed that
+//! it leads. A node whose gate is not open replies with [`NOT_LEADING`].
 
 use super::counts::{Kind, Subscription};
 use super::reporter::MAX_NAME_BYTES;
