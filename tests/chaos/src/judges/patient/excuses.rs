@@ -20,6 +20,9 @@
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
 //! | | connections were reset, and the leader has made a snapshot or paused its clients since the `WATCH` |
 //! | neither a reply nor a close | its own node runs the former release |
+//!
+//! The doubled timeout of a gateway (`docs/gateway.md`) is no excuse. A run can fail for it if one member stands still
+//! during an outage, and the gateway knows only one other member that it can tap.
 
 use std::time::{Duration, Instant};
 
