@@ -243,9 +243,7 @@ fn a_clock_that_jumps_costs_one_backup() {
 fn a_folder_with_other_entries_than_the_log_is_not_touched() {
     let stage = Stage::new();
     stage.pass(50, &mut [&mut stage.start(1)]);
-    let sizes =
-        || stage.files("").into_iter().map(|path| (path.metadata().unwrap().len(), path)).collect::<Vec<_>>();
-    let before = sizes();
+    let before = stage.sizes();
     // Old log directories were put back on all nodes.
     stage.log.borrow_mut().truncate(2);
     stage.word.set("other");
@@ -256,7 +254,7 @@ fn a_folder_with_other_entries_than_the_log_is_not_touched() {
         "{}",
         node.failure()
     );
-    assert_eq!((sizes(), node.forks()), (before, 0));
+    assert_eq!((stage.sizes(), node.forks()), (before, 0));
 }
 
 #[test]
@@ -265,6 +263,7 @@ fn a_folder_is_foreign_only_if_it_stays_ahead_for_a_minute_in_which_the_node_hea
     stage.pass(50, &mut [&mut stage.start(1)]);
     // The second node shares the folder, and has not heard of the last entries.
     stage.log.borrow_mut().truncate(90);
+    let before = stage.sizes();
     let mut node = stage.start(2);
     let mut failure_after = |seconds, is_leader_excused| {
         stage.paused.set(stage.paused.get() + Duration::from_secs(seconds));
@@ -275,8 +274,10 @@ fn a_folder_is_foreign_only_if_it_stays_ahead_for_a_minute_in_which_the_node_hea
     assert_eq!(failure_after(1, false), "");
     assert_eq!(failure_after(3600, false), "", "the process has stood still");
     (0..60).for_each(|_| assert_eq!(failure_after(1, true), "", "the leader has announced a fork"));
+    // The pause has counted as 10 s, and the fork not at all. So 50 s of the minute are left.
     (0..49).for_each(|_| assert_eq!(failure_after(1, false), ""));
     assert!(failure_after(1, false).contains("has an entry 100 that this cluster does not have"));
+    assert_eq!((stage.sizes(), node.forks()), (before, 0), "the node has not touched the folder meanwhile");
 }
 
 #[test]

@@ -180,6 +180,11 @@ impl Stage {
         files(&files(&self.directory(), "-00000001")[0], end)
     }
 
+    /// Each file, with its length.
+    pub fn sizes(&self) -> Vec<(u64, PathBuf)> {
+        self.files("").into_iter().map(|path| (path.metadata().unwrap().len(), path)).collect()
+    }
+
     /// The room that the files take.
     pub fn used(&self) -> u64 {
         self.files("").iter().map(|path| path.metadata().unwrap().len().next_multiple_of(4096)).sum()

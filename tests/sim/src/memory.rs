@@ -37,8 +37,9 @@ impl Simulation {
         ends.is_none_or(|id| self.atlas_allows_loss(id) && !self.is_last_seed_of_forming_cluster(host))
     }
 
-    /// Whether no other seed has a node while `raft.bootstrap` is still set. Without this process all seeds would look
-    /// fresh, and would rightly form a new cluster, even if the other members are a majority of the first one.
+    /// Whether this host is the only seed that is a member, while `raft.bootstrap` is still set. If its process ended
+    /// with a log in memory, no seed would know of the cluster. The seeds would then form a second cluster, as
+    /// `docs/install.md` warns.
     fn is_last_seed_of_forming_cluster(&self, host: Host) -> bool {
         let mut members = (0..self.plan.founders).filter(|seed| self.machines[*seed].node_id().is_some());
         !self.forming.is_formed() && members.next() == Some(host) && members.next().is_none()

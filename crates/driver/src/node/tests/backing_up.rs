@@ -4,7 +4,7 @@ use super::*;
 use crate::model::bridge::backups::{BackupRequest, Report, View};
 use crate::model::bridge::Answer;
 use crate::model::status::backups::BackupFacts;
-use crate::node::frames::{Facts, MembershipFrame};
+use crate::node::frames::{Facts, ForkFrame, MembershipFrame};
 use std::sync::mpsc::{channel, TryRecvError};
 
 fn leader_with_backups() -> Driven {
@@ -115,10 +115,25 @@ fn a_pause_of_the_whole_process_is_not_taken_for_a_backup_disk_that_hangs() {
     leader.acknowledge(2);
     leader.acknowledge(3);
     leader.turn();
+    // The minute has 120 half seconds, of which 20 have passed before the pause.
     leader.pass(99);
     assert_eq!(leader.node.backups.facts().failure, "");
     leader.pass(1);
     assert!(leader.node.backups.facts().failure.contains("has not answered"));
+}
+
+#[test]
+fn the_backup_thread_is_told_while_the_leader_forks() {
+    let mut follower = Driven::fed_follower();
+    let settings = Settings { backup_dir: "backups".into(), ..settings() };
+    follower.node.on_settings(&mut follower.world, Arc::new(settings)).unwrap();
+    let pause = ForkFrame::Pause { number: 7, length_us: 20_000_000 };
+    follower.deliver(3, Frame::Fork(pause));
+    assert!(!follower.look(None).is_leader_excused, "node 3 does not lead");
+    follower.deliver(2, Frame::Fork(pause));
+    assert!(follower.look(None).is_leader_excused);
+    follower.deliver(2, Frame::Fork(ForkFrame::Resumed { number: 7, took_us: 2_000_000 }));
+    assert!(!follower.look(None).is_leader_excused);
 }
 
 #[test]
