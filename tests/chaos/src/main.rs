@@ -84,6 +84,12 @@ fn main() -> ExitCode {
     let bound = Duration::from_secs(arguments.bound_seconds);
     let (started, mut summary, mut failures) = (Instant::now(), Summary::default(), Vec::new());
     summary.former_release = arguments.former_release;
+    // Some effects come only by chance. A long run that still lacks an effect goes on, for up to twice its time.
+    let may_go_on = duration >= LONG && arguments.only.is_empty();
+    let end = |summary: &Summary| match may_go_on && summary.prove(true).is_err() {
+        true => 2 * duration,
+        false => duration,
+    };
     for seed in arguments.seed.or(arguments.first).unwrap_or(clock).. {
         let mut plan = Plan::draw(seed, &scale);
         plan.features.extend(arguments.tls.then_some(Feature::Tls));
@@ -97,7 +103,7 @@ fn main() -> ExitCode {
         }
         // The second half of a long run passes over seeds until it has had everything.
         if duration >= LONG
-            && (duration / 2..duration).contains(&started.elapsed())
+            && (duration / 2..end(&summary)).contains(&started.elapsed())
             && !summary.is_helped_by(&plan)
         {
             continue;
@@ -112,13 +118,13 @@ fn main() -> ExitCode {
             }
             failures.push(failure);
         }
-        if started.elapsed() >= duration || !failures.is_empty() && !arguments.keep_going {
+        if started.elapsed() >= end(&summary) || !failures.is_empty() && !arguments.keep_going {
             break;
         }
     }
     println!("{summary}");
     failures.iter().for_each(|failure| println!("{failure}"));
-    let vacuous = summary.prove(duration >= LONG).err().filter(|_| started.elapsed() >= duration);
+    let vacuous = summary.prove(duration >= LONG).err().filter(|_| started.elapsed() >= end(&summary));
     vacuous.iter().for_each(|violation| println!("FAILED: {violation}"));
     let failed = failures.len() + usize::from(vacuous.is_some());
     println!("{}", summary.counts(failed));
