@@ -180,7 +180,7 @@ impl Stage {
         files(&files(&self.directory(), "-00000001")[0], end)
     }
 
-    /// Each file, with its length.
+    /// The size and the path of each file in the folder of backups. A test compares two lists to detect a write.
     pub fn sizes(&self) -> Vec<(u64, PathBuf)> {
         self.files("").into_iter().map(|path| (path.metadata().unwrap().len(), path)).collect()
     }

@@ -17,7 +17,8 @@ struct Arguments {
     /// Run the plan of this seed alone.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run plans for so long; without it and without --seed: one.
+    /// Run plans for so long; without it and without --seed: one. A run of 20 minutes or more may take twice as long,
+    /// if a required fault or effect has not happened yet.
     #[arg(long, conflicts_with = "seed")]
     minutes: Option<u64>,
     /// The first seed of a longer run; by default from the clock.

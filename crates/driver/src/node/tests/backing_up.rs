@@ -115,7 +115,7 @@ fn a_pause_of_the_whole_process_is_not_taken_for_a_backup_disk_that_hangs() {
     leader.acknowledge(2);
     leader.acknowledge(3);
     leader.turn();
-    // The minute has 120 half seconds, of which 20 have passed before the pause.
+    // The alarm comes after 120 half seconds without a report. 20 of those have passed before the pause.
     leader.pass(99);
     assert_eq!(leader.node.backups.facts().failure, "");
     leader.pass(1);
@@ -123,7 +123,7 @@ fn a_pause_of_the_whole_process_is_not_taken_for_a_backup_disk_that_hangs() {
 }
 
 #[test]
-fn the_backup_thread_is_told_while_the_leader_forks() {
+fn a_follower_tells_its_backup_thread_whether_the_leader_is_paused_by_a_fork() {
     let mut follower = Driven::fed_follower();
     let settings = Settings { backup_dir: "backups".into(), ..settings() };
     follower.node.on_settings(&mut follower.world, Arc::new(settings)).unwrap();
