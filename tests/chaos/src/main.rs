@@ -17,8 +17,7 @@ struct Arguments {
     /// Run the plan of this seed alone.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run plans for so long; without it and without --seed: one. A run of 20 minutes or more may take twice as long,
-    /// if a required fault or effect has not happened yet.
+    /// Run plans for so long; without it and without --seed: one.
     #[arg(long, conflicts_with = "seed")]
     minutes: Option<u64>,
     /// The first seed of a longer run; by default from the clock.
@@ -85,12 +84,6 @@ fn main() -> ExitCode {
     let bound = Duration::from_secs(arguments.bound_seconds);
     let (started, mut summary, mut failures) = (Instant::now(), Summary::default(), Vec::new());
     summary.former_release = arguments.former_release;
-    // Some effects come only by chance. A long run that still lacks an effect goes on, for up to twice its time.
-    let may_go_on = duration >= LONG && arguments.only.is_empty();
-    let end = |summary: &Summary| match may_go_on && summary.prove(true).is_err() {
-        true => 2 * duration,
-        false => duration,
-    };
     for seed in arguments.seed.or(arguments.first).unwrap_or(clock).. {
         let mut plan = Plan::draw(seed, &scale);
         plan.features.extend(arguments.tls.then_some(Feature::Tls));
@@ -104,7 +97,7 @@ fn main() -> ExitCode {
         }
         // The second half of a long run passes over seeds until it has had everything.
         if duration >= LONG
-            && (duration / 2..end(&summary)).contains(&started.elapsed())
+            && (duration / 2..duration).contains(&started.elapsed())
             && !summary.is_helped_by(&plan)
         {
             continue;
@@ -119,13 +112,13 @@ fn main() -> ExitCode {
             }
             failures.push(failure);
         }
-        if started.elapsed() >= end(&summary) || !failures.is_empty() && !arguments.keep_going {
+        if started.elapsed() >= duration || !failures.is_empty() && !arguments.keep_going {
             break;
         }
     }
     println!("{summary}");
     failures.iter().for_each(|failure| println!("{failure}"));
-    let vacuous = summary.prove(duration >= LONG).err().filter(|_| started.elapsed() >= end(&summary));
+    let vacuous = summary.prove(duration >= LONG).err().filter(|_| started.elapsed() >= duration);
     vacuous.iter().for_each(|violation| println!("FAILED: {violation}"));
     let failed = failures.len() + usize::from(vacuous.is_some());
     println!("{}", summary.counts(failed));

@@ -4,6 +4,7 @@
 //! make of a plan differs from run to run: who leads when a fault begins is seen only then.
 
 use std::fmt;
+use std::ops::Range;
 
 use redisraft_sim::random::Random;
 
@@ -134,6 +135,8 @@ pub enum Fault {
     KillSeveral(usize),
     Pause(Target),
     Partition(Shape, Manner),
+    /// The leader is cut off, and then executes a write that a partial rollback cannot undo.
+    FullRollback(Manner),
     /// All that the node sends arrives later.
     Delay(Target, u64),
     /// Connections of the node end at any byte, again and again.
@@ -191,7 +194,7 @@ pub enum Fault {
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 37] = [
+pub const KINDS: [&str; 38] = [
     "kill",
     "kill several",
     "pause",
@@ -229,13 +232,15 @@ pub const KINDS: [&str; 37] = [
     "crashing command",
     "killing command",
     NEW_ADDRESSES,
+    FULL_ROLLBACK,
 ];
 pub const OTHER_RELEASE: &str = "other release";
 const NEW_ADDRESSES: &str = "new addresses";
+pub const FULL_ROLLBACK: &str = "full rollback";
 /// The kinds from here on have a schedule of their own, so that they overlap with the others.
 const SECOND_SCHEDULE: usize = 20;
-/// The kinds from here on, except the last, need forwarding.
-const OF_FORWARDING: usize = 32;
+/// These kinds need forwarding. Each kind after them is drawn by itself.
+const OF_FORWARDING: Range<usize> = 32..36;
 /// The setting for a plan with an endless script. With the default limit, each such script would take ten seconds.
 pub const STALL_LIMIT: (&str, u64) = ("raft.main-stall-limit", 3_000);
 
@@ -247,6 +252,7 @@ impl Fault {
             Fault::KillSeveral(_) => "kill several",
             Fault::Pause(_) => "pause",
             Fault::Partition(..) => "partition",
+            Fault::FullRollback(_) => FULL_ROLLBACK,
             Fault::Delay(..) => "delay",
             Fault::Tear(_) => "tear",
             Fault::DiskSlow(..) => "slow disk",
@@ -304,6 +310,7 @@ impl Fault {
                 };
                 Fault::Partition(shape, *random.pick(&[Manner::Closed, Manner::Silent]))
             }
+            FULL_ROLLBACK => Fault::FullRollback(*random.pick(&[Manner::Closed, Manner::Silent])),
             "delay" => Fault::Delay(target, *random.pick(&[5, 30, 150])),
             "tear" => Fault::Tear(target),
             "slow disk" => Fault::DiskSlow(target, *random.pick(&[5_000, 50_000, 500_000])),
@@ -443,7 +450,7 @@ impl Plan {
             retries_blindly: false,
             rounds: vec![Vec::new(); scale.rounds],
         };
-        let (first, second) = KINDS[..OF_FORWARDING].split_at(SECOND_SCHEDULE);
+        let (first, second) = KINDS[..OF_FORWARDING.start].split_at(SECOND_SCHEDULE);
         let is_shared = plan.has(Feature::SharedConfig);
         for (kinds, periods_ms) in [(first, &[800, 1_500, 3_000][..]), (second, &[1_200, 2_500])] {
             let possible =
@@ -460,12 +467,28 @@ impl Plan {
         if plan.has(Feature::Forwarding) {
             plan.draw_faults_of_forwarding(scale);
         }
+        plan.draw_full_rollbacks(scale);
         let random = &mut Random::new(seed, 68);
         if random.chance(400) {
             let fault = Fault::draw(NEW_ADDRESSES, nodes, random);
             plan.rounds.push(vec![Event { at_ms: 2 * FIRST_FAULT_MS, lasts_ms: 0, fault }]);
         }
         plan
+    }
+
+    /// Three of ten plans get one full rollback in each round.
+    fn draw_full_rollbacks(&mut self, scale: &Scale) {
+        let random = &mut Random::new(self.seed, 8);
+        if !random.chance(300) {
+            return;
+        }
+        for events in &mut self.rounds {
+            let fault = Fault::draw(FULL_ROLLBACK, self.nodes, random);
+            let at_ms = 2 * FIRST_FAULT_MS + random.below(scale.round_ms / 2 + 1);
+            // The partition lasts long enough for the other nodes to elect a leader.
+            events.push(Event { at_ms, lasts_ms: 5_000, fault });
+            events.sort_by_key(|event| event.at_ms);
+        }
     }
 
     pub fn turn_on_forwarding(&mut self, scale: &Scale) {
@@ -476,7 +499,7 @@ impl Plan {
 
     fn draw_faults_of_forwarding(&mut self, scale: &Scale) {
         let random = &mut Random::new(self.seed, 7);
-        let (resets, poisons) = KINDS[OF_FORWARDING..KINDS.len() - 1].split_at(1);
+        let (resets, poisons) = KINDS[OF_FORWARDING].split_at(1);
         let (has_resets, has_poison) = (random.chance(600), random.chance(600));
         for events in &mut self.rounds[..scale.rounds] {
             if has_resets {

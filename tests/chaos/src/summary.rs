@@ -12,7 +12,7 @@ use crate::features::{self, Feature, Features};
 use crate::fleet::{former_module, has_io_threads};
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
-use crate::plan::{FormerRelease, Plan, KINDS, OTHER_RELEASE};
+use crate::plan::{FormerRelease, Plan, FULL_ROLLBACK, KINDS, OTHER_RELEASE};
 use crate::record::Record;
 use crate::shim::Control;
 use crate::violation::{Result, Violation};
@@ -88,7 +88,7 @@ const EFFECTS: [(&str, &str); 53] = [
     (PAUSES, "client pause"),
     (effects::OVERDUE, "pause"),
     (effects::PARTIAL_ROLLBACKS, "partition"),
-    (effects::FULL_ROLLBACKS, "partition"),
+    (effects::FULL_ROLLBACKS, FULL_ROLLBACK),
     (effects::ROLLBACKS_COMPARED, "partition"),
     (effects::REPLACED, "wiped disk"),
     (effects::FLIPPED_IN_LOG, "damaged log"),

@@ -9,7 +9,9 @@ use cluster::{require, seconds, serial};
 use redisraft_chaos::effects;
 use redisraft_chaos::features::{self, Feature};
 use redisraft_chaos::fleet::former_module;
-use redisraft_chaos::plan::{Event, Fault, Plan, Poison, Scale, Scope, Stored, Target, Via, STALL_LIMIT};
+use redisraft_chaos::plan::{
+    Event, Fault, Manner, Plan, Poison, Scale, Scope, Stored, Target, Via, STALL_LIMIT,
+};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
 
@@ -113,6 +115,16 @@ fn gateway_with_threads_survives_resets_and_commands_that_end_a_server() {
     plan.tuning.push(STALL_LIMIT);
     plan.judges_resources = true;
     play(&plan, &[effects::COMPARED, effects::POISONED, effects::BURSTS, effects::IDLE_CLUSTERS]);
+}
+
+/// The partition is long, so that the other nodes elect a leader even on a busy machine. The segments are large, so that
+/// the new leader keeps its whole log. Otherwise the old leader could get a snapshot, and would need no rollback.
+#[test]
+fn clients_of_a_forwarding_cluster_survive_a_full_rollback() {
+    let round = [(500, 8_000, Fault::FullRollback(Manner::Closed))];
+    let mut plan = written(8, 3, &[Feature::Forwarding], &[&round]);
+    plan.tuning.push(("raft.log-segment-size", 16 << 20));
+    play(&plan, &[effects::FULL_ROLLBACKS]);
 }
 
 /// Commands wait through the whole outage, and must then be executed once. With the default `raft.leader-wait-ms`, some

@@ -8,7 +8,7 @@ use crate::features::Feature;
 use crate::plan::Duty;
 use crate::threads::within;
 use crate::violation::{Result, Violation};
-use cluster::Info;
+use cluster::{parse_info, Info};
 
 /// How long a cluster may take to be made, without any fault, on a machine that is busy with other things.
 const FOUNDING: Duration = Duration::from_secs(60);
@@ -139,10 +139,16 @@ impl Fleet {
         self.present().into_iter().zip(&infos).all(follows) && self.datasets_agree()
     }
 
+    /// `DEBUG DIGEST` covers only the keys, so the numbers of function libraries are compared too.
     fn datasets_agree(&self) -> bool {
-        let digests: Vec<Option<String>> =
-            self.with_dataset().into_iter().map(|it| self.digest(it)).collect();
-        digests[0].is_some() && digests.iter().all(|digest| *digest == digests[0])
+        let dataset = |node| self.digest(node).zip(self.libraries(node));
+        let datasets: Vec<_> = self.with_dataset().into_iter().map(dataset).collect();
+        datasets[0].is_some() && datasets.iter().all(|dataset| *dataset == datasets[0])
+    }
+
+    /// The number of function libraries in a node's server, if the node answers.
+    fn libraries(&self, node: usize) -> Option<String> {
+        parse_info(&self.ask(node, "INFO memory", INFO_PATIENCE)?.text()).remove("number_of_libraries")
     }
 
     /// All present nodes are sound members now, so a minority of the voters may lose its disks again.
@@ -180,7 +186,11 @@ impl Fleet {
                 |field| format!("{field}:{}", info.get(&format!("raft_{field}")).map_or("?", |it| it));
             let [digest, health] =
                 ["DEBUG DIGEST", "RAFT.HEALTH"].map(|it| self.text(node, it, INFO_PATIENCE));
-            format!("node {node} {} digest {digest}: {health}", fields.map(value).join(" "))
+            let libraries = self.libraries(node).unwrap_or_else(|| "?".into());
+            format!(
+                "node {node} {} digest {digest} libraries {libraries}: {health}",
+                fields.map(value).join(" ")
+            )
         };
         let states = self.present().into_iter().map(line).collect::<Vec<_>>().join("\n");
         Violation::NotAlive { what, seconds: bound.as_secs(), states }

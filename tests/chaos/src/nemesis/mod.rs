@@ -3,7 +3,7 @@
 //! | faults of | are |
 //! |---|---|
 //! | processes | `kill -9`, SIGSTOP, shutdowns, slow scripts, `CLIENT PAUSE`, `DEBUG SLEEP`, `RELOAD` and `LOADAOF`, a cut local link |
-//! | the network | a proxy between the peers cuts, stalls, delays, tears and flaps links |
+//! | the network | a proxy between the peers cuts, stalls, delays, tears and flaps links; a leader that is cut off loads a function, and so needs a full rollback |
 //! | forwarding | the shim resets single connections to the leader; a client sends an endless script, or a command that crashes or kills its server |
 //! | disks and clocks | the shim makes syncs and writes fail or hang, fills the disk and moves the clocks |
 //! | stored data | a wiped disk, or a flipped bit in a segment, an index file, META or a snapshot; on a minority of the voters in each round |
@@ -19,6 +19,7 @@ mod forwarding;
 mod notes;
 mod operator;
 mod relocation;
+mod rollback;
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
@@ -144,7 +145,8 @@ impl<'a> Nemesis<'a> {
                         started = Instant::now() - Duration::from_millis(event.at_ms);
                     }
                     let until = Instant::now() + Duration::from_millis(event.lasts_ms);
-                    let cuts = matches!(event.fault, Fault::Partition(..) | Fault::Tear(_));
+                    let cuts =
+                        matches!(event.fault, Fault::Partition(..) | Fault::FullRollback(_) | Fault::Tear(_));
                     self.active.push(Active { until, undo, cuts });
                     events.next();
                 } else if !self.fleet.plan.waits_for_faults {
@@ -358,6 +360,7 @@ impl<'a> Nemesis<'a> {
             }
             Fault::Pause(target) => self.pause(target),
             Fault::Partition(shape, manner) => self.partition(shape, manner),
+            Fault::FullRollback(manner) => self.provoke_full_rollback(manner),
             Fault::Delay(target, delay_ms) => {
                 let node = self.resolve(target);
                 self.set_around(node, cluster::Fault::Delay(Duration::from_millis(delay_ms)))
