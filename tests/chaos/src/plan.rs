@@ -239,7 +239,7 @@ const NEW_ADDRESSES: &str = "new addresses";
 pub const FULL_ROLLBACK: &str = "full rollback";
 /// The kinds from here on have a schedule of their own, so that they overlap with the others.
 const SECOND_SCHEDULE: usize = 20;
-/// These kinds need forwarding. Each kind after them is drawn by itself.
+/// The positions in [`KINDS`] of the faults that need forwarding. [`Plan::draw`] adds each later kind separately.
 const OF_FORWARDING: Range<usize> = 32..36;
 /// The setting for a plan with an endless script. With the default limit, each such script would take ten seconds.
 pub const STALL_LIMIT: (&str, u64) = ("raft.main-stall-limit", 3_000);
@@ -476,7 +476,7 @@ impl Plan {
         plan
     }
 
-    /// Three of ten plans get one full rollback in each round.
+    /// With a probability of 30 %, adds one [`Fault::FullRollback`] to each round of the plan.
     fn draw_full_rollbacks(&mut self, scale: &Scale) {
         let random = &mut Random::new(self.seed, 8);
         if !random.chance(300) {

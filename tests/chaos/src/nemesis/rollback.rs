@@ -6,7 +6,7 @@ use crate::fleet::INFO_PATIENCE;
 use crate::plan::{Manner, Shape, Target, FULL_ROLLBACK};
 
 impl Nemesis<'_> {
-    /// Cuts off the leader, and makes it load a function before it notices the partition.
+    /// Isolates the leader from the other nodes, and sends `FUNCTION LOAD` to the leader before it steps down.
     ///
     /// A partial rollback cannot undo `FUNCTION LOAD`. The command changes no key, so the clients' history is the same
     /// whether or not the command is committed. Each library has a new name, so a node that wrongly keeps a library has
