@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 const RELEASES: &[(&str, Release)] = &[
     ("bbd4133a", Release::V0_3), // 0.3.0
     ("fc8e4cf0", Release::V0_4), // 0.4.0
-    ("29c49bef", Release::V0_5), // 0.5.0
+    ("edc15867", Release::V0_5), // 0.5.0
 ];
 
 /// The release that made a recording. A recording lacks what later releases have added, on the wire and on disk.
