@@ -8,7 +8,7 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/prepare.sh"
 
 build() {
-    local home="$PWD/target/released/$1" copy package unoptimised=()
+    local home="$PWD/target/released/$1" cache copy package unoptimised=()
     [ ! -e "$home/libredisraft.so" ] || return 0
     if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
         echo "commit $1 is not in this repository: fetch its history (git fetch --unshallow)" >&2
@@ -25,6 +25,9 @@ build() {
             sort -zu | xargs -0 cp -a --parents -t "$copy")
     fi
     git archive "$1" | tar -x --touch -C "$home/source"
+    # In 0.3.0 and 0.4.0, one line lacks a type that Rust infers only since 1.95. The type changes no behaviour.
+    cache="$home/source/src/redis/clients/slots/cache.rs"
+    [ ! -e "$cache" ] || sed -i 's/&\[b"SET", KEY,/\&[b"SET".as_slice(), KEY,/' "$cache"
     # Only the tests' client uses this crate. Its later versions bring ICU, which changes the features of `syn`, and so
     # most of the copied dependencies would be built again. Today's Cargo.lock has this version too.
     cargo update --quiet --manifest-path "$home/source/Cargo.toml" idna_adapter --precise 1.0.0
