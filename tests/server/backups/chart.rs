@@ -7,6 +7,7 @@ use cluster::damage::raftlog_tool;
 use cluster::{seconds, serial, wait_for, Deployment, Options, Server, Setup, PATIENCE};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
@@ -270,4 +271,24 @@ fn password_holds_as_the_module_reads_it_and_as_the_secret_has_it() {
     }
     release.put("etc/raft-auth/password", "\u{feff}\r\n");
     assert!(!run("password_rules").status.success());
+}
+
+/// Bash 5.2 can lose a trap in a command substitution, so the steward's rounds must not run in the shell with the trap.
+/// The loss is too rare to wait for. But such a shell also defers its trap until the substitution has ended.
+#[test]
+fn steward_ends_at_sigterm_in_the_middle_of_a_round() {
+    // The last line ends the pod's process group, as the end of a container ends all its processes.
+    const REDIS_CLI: &str = "#!/bin/bash
+kill -TERM $STEWARD
+while kill -0 $STEWARD; do sleep 0.1; done
+touch steward-has-ended
+kill -KILL 0
+";
+    let release = Release::new();
+    release.put("0/run/password", "");
+    release.put("bin/redis-cli", REDIS_CLI);
+    fs::set_permissions(release.path("bin/redis-cli"), fs::Permissions::from_mode(0o755)).unwrap();
+    let steward = format!("export STEWARD=$$\n{}", chart_script("steward"));
+    release.bash(0, &steward).process_group(0).status().unwrap();
+    wait_for("the end of the steward", PATIENCE, || release.path("0/steward-has-ended").exists());
 }
