@@ -273,10 +273,11 @@ fn password_holds_as_the_module_reads_it_and_as_the_secret_has_it() {
     assert!(!run("password_rules").status.success());
 }
 
-/// Bash 5.2 can lose a trap in a command substitution, so the steward's rounds must not run in the shell with the trap.
-/// The loss is too rare to wait for. But such a shell also defers its trap until the substitution has ended.
+/// Bash 5.2 sometimes ignores a trapped signal that arrives while it parses `$(..)`. So the steward's loop must run in
+/// a child of the shell that handles SIGTERM. That race is too rare to test directly. Instead, a fake `redis-cli` sends
+/// SIGTERM and waits for the steward to exit. If one shell did both jobs, it would first wait for that `redis-cli`.
 #[test]
-fn steward_ends_at_sigterm_in_the_middle_of_a_round() {
+fn steward_ends_at_sigterm_while_it_waits_for_redis_cli() {
     // The last line ends the pod's process group, as the end of a container ends all its processes.
     const REDIS_CLI: &str = "#!/bin/bash
 kill -TERM $STEWARD
