@@ -19,6 +19,9 @@ pub const ENOUGH_BACKLOG_BYTES: usize = 1 << 20;
 /// Of a sync: a follower that is sent one small message at a time can make up for thousands of entries in time.
 pub const SHORT_SYNC_US: u64 = 1_000;
 
+/// How often a master pings its replicas, unless the seed draws frequent pings.
+pub const USUAL_PING_PERIOD_US: u64 = 3_000_000;
+
 #[derive(Clone, Debug, Default)]
 pub struct NetworkPlan {
     pub delay_us: u64,
@@ -308,7 +311,7 @@ impl Plan {
             main_stall_limit_ms: 0,
             digest_interval_secs: features.has(Feature::Digests).into(),
             scrub_bytes_per_s: 0,
-            ping_period_us: 3_000_000,
+            ping_period_us: USUAL_PING_PERIOD_US,
             pings_as_it_follows: false,
             replication_port: u64::from(
                 features.has(Feature::Timestamps) && Random::new(seed, TIMESTAMPS).chance(200),
@@ -534,7 +537,7 @@ impl Plan {
 
     /// What a master sends while it becomes a replica counts where it goes on.
     fn draw_pings(&mut self, calm: bool, random: &mut Random) {
-        self.ping_period_us = if random.chance(200) { 500 } else { 3_000_000 };
+        self.ping_period_us = if random.chance(200) { 500 } else { USUAL_PING_PERIOD_US };
         self.worst.feed_per_mille = if calm { 0 } else { *random.pick(&[0, 300]) };
         self.pings_as_it_follows = self.worst.feed_per_mille > 0 && random.chance(400);
     }

@@ -16,7 +16,7 @@ use crate::history::History;
 use crate::judge::Judge;
 use crate::machine::{disk_error, Machine};
 use crate::network::{Host, Network};
-use crate::plan::Plan;
+use crate::plan::{Plan, USUAL_PING_PERIOD_US};
 use crate::process::{Ended, Process, RaftEvent};
 use crate::queue::Queue;
 use crate::random::Random;
@@ -37,6 +37,9 @@ use std::collections::BTreeMap;
 const IN_MEMORY_US: u64 = 5;
 /// More events than any seed needs: something goes round in circles.
 const MAX_EVENTS: u64 = 5_000_000;
+/// Frequent pings end after this many events. Each ping makes the leader ask all members to confirm its leadership, so
+/// in a large cluster the pings alone would reach `MAX_EVENTS`.
+const FREQUENT_PINGS_UNTIL_EVENTS: u64 = MAX_EVENTS / 2;
 /// From a wake-up to the thread that it wakes.
 const WAKE_US: u64 = 40;
 
@@ -352,8 +355,18 @@ impl Simulation {
                 self.now_us() / 1000,
                 self.judge.committed()
             );
+            if self.queue.scheduled() >= FREQUENT_PINGS_UNTIL_EVENTS {
+                self.end_frequent_pings();
+            }
             trace::set_time(self.queue.now_us());
             self.dispatch(event);
+        }
+    }
+
+    fn end_frequent_pings(&mut self) {
+        self.plan.ping_period_us = USUAL_PING_PERIOD_US;
+        for process in self.machines.iter_mut().flat_map(|machine| &mut machine.process) {
+            process.server.ping_period_us = USUAL_PING_PERIOD_US;
         }
     }
 

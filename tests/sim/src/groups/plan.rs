@@ -2,7 +2,7 @@
 
 use crate::features::{Feature, Features};
 use crate::node_roles::NodeRolePlan;
-use crate::plan::{Habits, NetworkPlan, Plan, WorstMoments};
+use crate::plan::{Habits, NetworkPlan, Plan, WorstMoments, USUAL_PING_PERIOD_US};
 use crate::random::Random;
 
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -87,7 +87,7 @@ impl DeploymentPlan {
             dump_us: any.dump_us.min(20_000),
             sync_us: any.sync_us.min(1_000),
             scrub_bytes_per_s: 0,
-            ping_period_us: 3_000_000,
+            ping_period_us: USUAL_PING_PERIOD_US,
             clients: 0,
             readers: 0,
             habits: Habits { spells_transactions: true, ..any.habits },

@@ -243,7 +243,7 @@ pub struct Server {
     acknowledge_at_us: u64,
     pub(super) expire_at_us: u64,
     /// `repl-ping-replica-period`.
-    ping_period_us: u64,
+    pub ping_period_us: u64,
     pub(super) ping_at_us: u64,
     pub(super) pings_as_it_follows: bool,
     woken: bool,
