@@ -7,6 +7,8 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 use std::time::Instant;
 
+use crate::log_times::LogTimes;
+
 /// Nodes are named by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Circumstance {
@@ -60,6 +62,7 @@ pub struct Chronicle {
     busy: BTreeSet<usize>,
     /// For each node, the process at the last look and the bytes of its log that were read.
     processes: BTreeMap<usize, (Option<i32>, u64)>,
+    log_times: BTreeMap<usize, LogTimes>,
 }
 
 impl Default for Chronicle {
@@ -74,6 +77,7 @@ impl Default for Chronicle {
             leaders: BTreeSet::new(),
             busy: BTreeSet::new(),
             processes: BTreeMap::new(),
+            log_times: BTreeMap::new(),
         }
     }
 }
@@ -94,21 +98,27 @@ impl Chronicle {
         });
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
         self.processes.insert(node, (process, offset + bytes.len() as u64));
-        String::from_utf8_lossy(&bytes).lines().for_each(|line| self.read(node, line));
+        self.log_times.entry(node).or_insert_with(|| LogTimes::watch(log));
+        let mut length = offset;
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            length += line.len() as u64;
+            let written = self.log_times[&node].reached(length).unwrap_or_else(Instant::now);
+            self.read(node, &String::from_utf8_lossy(line), written);
+        }
         if process.is_none() || process != former {
             self.note(Circumstance::Down(node));
             self.leaders.remove(&node);
         }
     }
 
-    fn read(&mut self, node: usize, line: &str) {
+    fn read(&mut self, node: usize, line: &str, written: Instant) {
         if line.contains("this node leads (term") {
             // Between two reads of its log, the node may have lost its leadership and won the next election.
             self.open.remove(&Circumstance::Leads(node));
             self.leaders.insert(node);
             self.note(Circumstance::Leads(node));
         } else if line.contains(" leads (term") || line.contains("this node stands for election") {
-            self.leaders.remove(&node);
+            self.end_leadership(node, written);
         }
         if line.contains(" leads (term") {
             self.note(Circumstance::HeardOfLeader(node));
@@ -123,6 +133,19 @@ impl Chronicle {
         } else if line.contains("BUG REPORT START") {
             // A node that crashes closes its connections at once, but its process stays to write the report.
             self.note(Circumstance::Down(node));
+        }
+    }
+
+    /// If the node led, its span ends at this moment, however late the next look is.
+    fn end_leadership(&mut self, node: usize, at: Instant) {
+        if !self.leaders.remove(&node) {
+            return;
+        }
+        let (what, until) = (Circumstance::Leads(node), at.max(self.looked_at));
+        self.seen.remove(&what);
+        match self.open.remove(&what) {
+            Some(position) => self.spans[position].until = until,
+            None => self.spans.push(Span { what, from: self.looked_at, until }),
         }
     }
 
@@ -169,6 +192,9 @@ impl fmt::Display for Chronicle {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::threads::within;
+    use cluster::PATIENCE;
+    use std::io::Write;
 
     #[test]
     fn two_leaderships_of_one_node_are_two_spans() {
@@ -179,7 +205,7 @@ mod tests {
             &["this node stands for election (term 10)", "this node leads (term 11)"],
         ];
         for lines in looks {
-            lines.iter().for_each(|line| chronicle.read(1, line));
+            lines.iter().for_each(|line| chronicle.read(1, line, Instant::now()));
             chronicle.turn_page();
         }
         let leaderships = chronicle.spans.iter().filter(|span| span.what == Circumstance::Leads(1));
@@ -187,9 +213,28 @@ mod tests {
     }
 
     #[test]
+    fn leadership_ends_when_the_node_logs_it_and_not_at_a_late_look() {
+        let (mut chronicle, mut log) = (Chronicle::default(), tempfile::NamedTempFile::new().unwrap());
+        writeln!(log, "this node leads (term 13)").unwrap();
+        chronicle.follow(0, Some(1), log.path());
+        chronicle.turn_page();
+
+        let before = Instant::now();
+        writeln!(log, "node 2 leads (term 14)").unwrap();
+        let length = log.path().metadata().unwrap().len();
+        within(PATIENCE, || chronicle.log_times[&0].reached(length)).unwrap();
+        let after = Instant::now();
+        chronicle.follow(0, Some(1), log.path());
+        chronicle.turn_page();
+
+        let led = chronicle.spans.iter().find(|span| span.what == Circumstance::Leads(0)).unwrap();
+        assert!((before..=after).contains(&led.until) && !chronicle.lasts(led));
+    }
+
+    #[test]
     fn a_node_is_down_from_the_start_of_its_crash_report() {
         let mut chronicle = Chronicle::default();
-        chronicle.read(2, "=== VALKEY BUG REPORT START: Cut & paste starting from here ===");
+        chronicle.read(2, "=== VALKEY BUG REPORT START: Cut & paste starting from here ===", Instant::now());
         chronicle.turn_page();
         assert_eq!(chronicle.spans.iter().map(|span| span.what).collect::<Vec<_>>(), [Circumstance::Down(2)]);
     }

@@ -23,6 +23,7 @@ pub mod effects;
 pub mod features;
 pub mod fleet;
 pub mod judges;
+mod log_times;
 pub mod nemesis;
 pub mod plan;
 pub mod record;
