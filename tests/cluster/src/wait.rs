@@ -54,8 +54,12 @@ pub fn holds_within(timeout: Duration, mut condition: impl FnMut() -> bool) -> b
 
 /// Sends a command that changes nothing to the server at `port`. All calls during one wait share a connection.
 pub(crate) fn poll(port: u16, command: &[&str]) -> io::Result<Value> {
+    poll_within(REPLY_TIMEOUT, port, command)
+}
+
+fn poll_within(timeout: Duration, port: u16, command: &[&str]) -> io::Result<Value> {
     let call = |mut connection: Connection| {
-        connection.set_timeout(REPLY_TIMEOUT)?;
+        connection.set_timeout(timeout)?;
         let reply = connection.call(command)?;
         // An error may be about this connection alone, as NOAUTH is.
         if !matches!(reply, Value::Error(_)) {
@@ -93,7 +97,7 @@ mod tests {
                 }
             }
         });
-        let ask = || poll(port, &["PING"]).expect("a reply").integer();
+        let ask = || poll_within(PATIENCE, port, &["PING"]).expect("a reply").integer();
         let mut connections = Vec::new();
         wait_for("three replies", PATIENCE, || {
             connections.push(ask());

@@ -71,7 +71,8 @@ fn the_nth_call_fails() {
 /// The page cache may say "clean" of what a failed sync never wrote: asking again proves nothing.
 #[test]
 fn a_write_or_sync_that_fails_is_not_tried_again() {
-    for what in ["write_at", "sync_data"] {
+    let cases = ["write_at", "sync_data"].map(|what| [(what, Threads::None), (what, Threads::Own)]);
+    for (what, threads) in cases.concat() {
         let directory = fast_directory();
         let path = directory.path().join("log");
         drop(Harness::create(&path));
@@ -79,6 +80,10 @@ fn a_write_or_sync_that_fails_is_not_tried_again() {
         let later = Arc::new(Mutex::new(Vec::new()));
         let (trigger, calls) = (armed.clone(), later.clone());
         let disk = HookedDisk::new(Box::new(move |_, name| {
+            // The helper's thread ends its earlier jobs at any time. Without threads, the helper's calls count too.
+            if std::thread::current().name() == Some("raft-log-helper") {
+                return Ok(());
+            }
             let mut calls = calls.lock().expect("calls");
             if !calls.is_empty() {
                 calls.push(name);
@@ -89,21 +94,20 @@ fn a_write_or_sync_that_fails_is_not_tried_again() {
             }
             Ok(())
         }));
-        let mut harness = Harness::open_on(disk.clone(), &path).expect("open");
+        let open = if threads == Threads::Own { Harness::open_on } else { Harness::open_inline };
+        let mut harness = open(disk, &path).expect("open");
         harness.append(1, 1, 10).expect("append");
-        // The helper makes the next segment now: its failures are another matter.
-        let mut seen = 0;
-        while !path.join("0000000002.log").exists() || disk.calls() > seen {
-            seen = disk.calls();
-            std::thread::sleep(std::time::Duration::from_millis(300));
-        }
         *armed.lock().expect("armed") = true;
         let error = harness.append(1, 1, 10).expect_err("EIO");
         assert!(error.to_string().contains("0000000001.log"), "{error}");
         assert!(harness.vote(5, Some(1)).is_err());
         assert!(harness.append(1, 1, 10).is_err());
-        drop(harness);
-        assert_eq!(*later.lock().expect("calls"), [what], "nothing follows a failed {what}");
+        harness.close();
+        assert_eq!(
+            *later.lock().expect("calls"),
+            [what],
+            "nothing follows a failed {what}, {threads:?} threads"
+        );
     }
 }
 

@@ -1,5 +1,7 @@
 //! The log as its owner uses it: append, read, truncate, roll, reopen, refuse.
 
+use std::sync::{Arc, Mutex};
+
 use crate::support::*;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -120,10 +122,19 @@ fn old_entries_leave_the_cache_and_are_read_from_the_segments() {
     assert!(stats.cached_entries < 20 && stats.cached_bytes <= 16 << 20, "{stats:?}");
     assert!(stats.file_bytes > 20 << 20, "{stats:?}");
     assert_eq!(contents(&harness.log).len(), 20);
+}
+
+#[test]
+fn an_append_without_fsync_is_not_synced() {
+    let directory = tempfile::tempdir().expect("tempdir");
+    // The log syncs whatever has waited for a second, so the count needs a clock that stands still.
+    let disk = Arc::new(ClockedDisk(HookedDisk::new(Box::new(|_, _| Ok(()))), Mutex::default()));
+    let mut harness = Harness::create_on(disk, directory.path()).expect("create");
+    harness.append(1, 1, 1 << 20).expect("append");
+    assert_eq!(harness.log.stats().fsync_count, 1);
     harness.log.set_fsync(false);
-    let syncs = harness.log.stats().fsync_count;
     harness.append(1, 1, 10).expect("append");
-    assert_eq!(harness.log.stats().fsync_count, syncs, "no sync without need");
+    assert_eq!(harness.log.stats().fsync_count, 1, "no sync without need");
 }
 
 #[test]

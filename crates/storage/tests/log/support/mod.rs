@@ -302,6 +302,9 @@ impl Disk for HookedDisk {
     fn pause(&self, duration: Duration) -> bool {
         self.disk.pause(duration / 50)
     }
+    fn now(&self) -> Duration {
+        self.disk.now()
+    }
 }
 
 struct HookedFile {

@@ -120,6 +120,11 @@ impl Disk for PowerDisk {
         SystemDisk.pause(duration)
     }
 
+    /// The clock stands still, so that a slow machine adds no periodic sync to the calls of a test.
+    fn now(&self) -> Duration {
+        Duration::ZERO
+    }
+
     fn create_directory(&self, path: &Path) -> io::Result<()> {
         SystemDisk.create_directory(path)
     }
