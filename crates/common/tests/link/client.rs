@@ -110,11 +110,9 @@ fn nobody_there_and_nobody_answering() {
     assert_eq!(ask("no-such-host.invalid:1", None).unwrap_err().cause, Cause::Unreachable);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let client = Client { tls: None, credentials: None, timeout: Duration::from_millis(50) };
-    // On a busy machine the time may be over before the client has connected.
-    let error = (0..5)
-        .map(|_| client.call(&address, &["PING"]).unwrap_err())
-        .find(|error| !error.to_string().contains("connection timed out"))
-        .expect("a connection within 50 ms");
+    // The timeout also covers connecting, so it leaves time for a busy machine.
+    let error = Client { tls: None, credentials: None, timeout: Duration::from_secs(3) }
+        .call(&address, &["PING"])
+        .unwrap_err();
     assert_eq!(error.cause, Cause::Timeout, "{error}");
 }

@@ -75,15 +75,17 @@ fn a_write_or_sync_that_fails_is_not_tried_again() {
     for (what, threads) in cases.concat() {
         let directory = fast_directory();
         let path = directory.path().join("log");
-        drop(Harness::create(&path));
+        // The helper must have no work during the test. So the next segments are made now, and the disk's clock
+        // stands still, which prevents the periodic sync of the index file.
+        let power = Arc::new(PowerDisk::default());
+        let mut harness = Harness::create_inline(power.clone(), &path).expect("create");
+        harness.append(1, 1, 10).expect("append");
+        harness.run();
+        harness.close();
         let armed = Arc::new(Mutex::new(false));
         let later = Arc::new(Mutex::new(Vec::new()));
         let (trigger, calls) = (armed.clone(), later.clone());
-        let disk = HookedDisk::new(Box::new(move |_, name| {
-            // The helper's thread ends its earlier jobs at any time. Without threads, the helper's calls count too.
-            if std::thread::current().name() == Some("raft-log-helper") {
-                return Ok(());
-            }
+        let hook: Hook = Box::new(move |_, name| {
             let mut calls = calls.lock().expect("calls");
             if !calls.is_empty() {
                 calls.push(name);
@@ -93,9 +95,9 @@ fn a_write_or_sync_that_fails_is_not_tried_again() {
                 return Err(io::Error::from_raw_os_error(libc::EIO));
             }
             Ok(())
-        }));
+        });
         let open = if threads == Threads::Own { Harness::open_on } else { Harness::open_inline };
-        let mut harness = open(disk, &path).expect("open");
+        let mut harness = open(HookedDisk::over(power, hook), &path).expect("open");
         harness.append(1, 1, 10).expect("append");
         *armed.lock().expect("armed") = true;
         let error = harness.append(1, 1, 10).expect_err("EIO");

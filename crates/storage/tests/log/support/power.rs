@@ -120,7 +120,7 @@ impl Disk for PowerDisk {
         SystemDisk.pause(duration)
     }
 
-    /// The clock stands still, so that a slow machine adds no periodic sync to the calls of a test.
+    /// Always zero. With a real clock the log syncs once a second, and a slow test would see those extra calls.
     fn now(&self) -> Duration {
         Duration::ZERO
     }
