@@ -136,6 +136,10 @@ pub(super) struct Forwarder {
     clients: HashMap<Token, u64>,
     /// Connections in their handshake, which has a deadline.
     opening: HashSet<u64>,
+    /// How many handshakes with the leader may be under way. A late handshake halves this, and a complete one adds one.
+    /// A server spends time even on a TLS connection that was given up. If all nodes kept filling its queue, every
+    /// handshake would be late, for ever.
+    max_opening: usize,
     /// The clients that wait for room in `opening`, by the numbers of their connections. They have no deadline of their own: a
     /// long queue is no fault of the server.
     queued: BTreeMap<u64, u64>,
@@ -189,6 +193,7 @@ impl Forwarder {
             connections: HashMap::new(),
             clients: HashMap::new(),
             opening: HashSet::new(),
+            max_opening: MAX_FORWARDS_OPENING,
             queued: BTreeMap::new(),
             last_connection: 0,
             backlog: VecDeque::new(),
@@ -275,6 +280,7 @@ impl Forwarder {
     pub fn set_term(&mut self, term: u64) {
         if std::mem::replace(&mut self.term, term) != term {
             self.names.mark_all_stale();
+            self.max_opening = MAX_FORWARDS_OPENING;
         }
     }
 
@@ -366,6 +372,11 @@ impl Forwarder {
             if self.extend_deadline(client, now) {
                 continue;
             }
+            let has_connected =
+                self.connections.get(&client).is_some_and(|it| it.session.step != Step::Connection);
+            if has_connected && is_for_leader(&client) {
+                self.max_opening = self.max_opening.div_ceil(2);
+            }
             let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
             match self.connections.get(&client).and_then(|connection| connection.question) {
                 Some(_) => self.connect_or_fail(client, format!("the resolver gave {reason}"), reactor, now),
@@ -415,8 +426,10 @@ impl Forwarder {
     /// Opens queued connections, as far as there is room. A queued connection fails at once if its address has failed
     /// recently.
     fn open_next(&mut self, reactor: &mut Reactor, now: Instant) {
-        while self.opening.len() < MAX_FORWARDS_OPENING {
-            let Some((_, client)) = self.queued.pop_first() else { return };
+        while !self.queued.is_empty()
+            && self.opening.iter().filter(|it| is_for_leader(it)).count() < self.max_opening
+        {
+            let (_, client) = self.queued.pop_first().expect("the queue is not empty");
             if let Some(reason) = self.recent_failure(&self.connections[&client].address, now) {
                 self.give_up(client, Failure::Broken(reason), reactor);
                 continue;
@@ -491,9 +504,10 @@ impl Forwarder {
         let done = step(&mut connection.session, identity, reactor);
         let now = Instant::now();
         if matches!(connection.session.step, Step::Reply | Step::Command) {
-            self.opening.remove(&client);
+            let has_opened = self.opening.remove(&client);
             if is_for_leader(&client) {
                 self.broken_handshakes = 0;
+                self.max_opening = (self.max_opening + usize::from(has_opened)).min(MAX_FORWARDS_OPENING);
             }
         } else if self.opening.insert(client) {
             // An open connection repeats the handshake for another session or secret, so it needs a new deadline.

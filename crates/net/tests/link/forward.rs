@@ -274,17 +274,11 @@ fn a_name_is_looked_up_once_for_each_leader_and_keeps_its_address_if_that_fails(
 fn few_connections_are_opened_at_the_same_time_and_all_have_their_turn() {
     const CLIENTS: u64 = 3 * MAX_FORWARDS_OPENING as u64;
     let (mut node, (listener, address)) = (Node::new(1), listen());
-    listener.set_nonblocking(true).unwrap();
     for client in 1..=CLIENTS {
         node.links.forward(request(client, client, &address));
     }
-    let mut opened = Vec::new();
-    for _ in 0..50 {
-        node.turn();
-        opened.extend(std::iter::from_fn(|| listener.accept().ok()));
-    }
-    assert_eq!(opened.len(), MAX_FORWARDS_OPENING);
-    let mut servers: Vec<Raw> = opened.into_iter().map(|(stream, _)| Raw::from(stream)).collect();
+    let mut servers = accept_all(&listener, &mut node);
+    assert_eq!(servers.len(), MAX_FORWARDS_OPENING);
     let is_answered = |event: &Event| matches!(event, Event::Forwarded(f) if f.outcome == reply("+OK\r\n"));
     run(&mut [&mut node], |nodes| {
         servers.extend(std::iter::from_fn(|| listener.accept().ok()).map(|(stream, _)| Raw::from(stream)));
@@ -318,6 +312,45 @@ fn time_in_the_queue_does_not_count_and_a_failed_handshake_ends_the_queue() {
     let is_unsent =
         |event: &Event| matches!(event, Event::Forwarded(f) if matches!(f.outcome, BatchOutcome::NotSent(_)));
     assert_eq!(node.count(is_unsent), 2 * MAX_FORWARDS_OPENING);
+}
+
+/// Accepts all connections that the node opens within a few turns.
+fn accept_all(listener: &TcpListener, node: &mut Node) -> Vec<Raw> {
+    let mut opened = vec![accept_from(listener, node)];
+    for _ in 0..50 {
+        node.turn();
+        opened.extend(std::iter::from_fn(|| listener.accept().ok()).map(|(stream, _)| Raw::from(stream)));
+    }
+    opened
+}
+
+#[test]
+fn fewer_connections_are_opened_to_a_server_whose_handshakes_are_late() {
+    const TIMEOUT: Duration = Duration::from_secs(600);
+    let (mut node, (listener, address)) = (Node::patient(1, TIMEOUT), listen());
+    let mut clients = 1..;
+    let mut burst = |node: &mut Node, address: &str| {
+        let clients = clients.by_ref().take(MAX_FORWARDS_OPENING);
+        clients.for_each(|client| node.links.forward(request(client, client, address)));
+    };
+    burst(&mut node, &address);
+    let mut late = accept_all(&listener, &mut node);
+    late.iter_mut().for_each(|server| server.expect(&mut node, GREETING));
+    node.links.poll(Instant::now() + 2 * TIMEOUT, Some(Duration::ZERO), &mut node.seen).unwrap();
+    assert_eq!(node.count(|event| matches!(event, Event::Forwarded(_))), MAX_FORWARDS_OPENING);
+
+    // The first address rests until a time that only the call above has reached.
+    let (listener, address) = listen();
+    burst(&mut node, &address);
+    let mut admitted = Vec::new();
+    for expected in [1, 2, 4] {
+        let opened = accept_all(&listener, &mut node);
+        assert_eq!(opened.len(), expected);
+        for mut server in opened {
+            server.expect(&mut node, GREETING);
+            admitted.push(challenge(server, &mut node));
+        }
+    }
 }
 
 #[test]
