@@ -6,6 +6,7 @@
 //! (two with a subcommand) and no allocation.
 
 use crate::clients::workers::takes_job;
+use crate::command_names::CommandNames;
 use crate::gate::{exemptions, Shows};
 use crate::replay::field_expiry::lets_fields_expire;
 use crate::replay::modules::{Care, Fed};
@@ -13,7 +14,6 @@ use crate::replay::results;
 use crate::scripts;
 use crate::slots::rules::Rule;
 use redisraft_resp::Reply;
-use rustc_hash::FxHashMap;
 
 /// How the module handles a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -112,9 +112,6 @@ pub enum TableError {
     InvalidEntry { position: usize },
 }
 
-/// The longest name that is looked up by its hash. Only a module can bring a longer one.
-const MAX_NAME_BYTES: usize = 64;
-
 /// The properties of a command in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Known {
@@ -196,8 +193,7 @@ struct Entry {
     subcommands: Option<Names>,
 }
 
-/// A fast hash is safe here: clients cannot insert names, so they cannot pile up collisions.
-type Names = FxHashMap<Box<[u8]>, Entry>;
+type Names = CommandNames<Entry>;
 
 /// The server's commands and their properties.
 pub struct CommandTable {
@@ -223,7 +219,7 @@ impl CommandTable {
         for (position, command) in commands.iter().enumerate() {
             let (name, entry) =
                 parse_entry(command, &ignored).ok_or(TableError::InvalidEntry { position })?;
-            entries.insert(name.into_bytes().into(), entry);
+            entries.insert(name.as_bytes(), entry);
         }
         let stream_options =
             STREAM_OPTIONS.map(|(name, words)| (name.as_bytes().into(), words)).into_iter().collect();
@@ -289,10 +285,11 @@ impl CommandTable {
     }
 
     /// Like [`Self::classify`], but returns all properties. Calls `second` only if the command has subcommands.
+    #[inline]
     pub fn look_up<'w>(&self, name: &[u8], second: impl FnOnce() -> Option<&'w [u8]>, argc: usize) -> Known {
-        let Some(mut entry) = lookup(&self.entries, name) else { return Known::UNKNOWN };
+        let Some(mut entry) = self.entries.get(name) else { return Known::UNKNOWN };
         if let Some(subcommands) = &entry.subcommands {
-            match second().map(|second| lookup(subcommands, second)) {
+            match second().map(|second| subcommands.get(second)) {
                 Some(Some(found)) => entry = found,
                 Some(None) => return Known::UNKNOWN,
                 None => {}
@@ -310,7 +307,7 @@ impl CommandTable {
     }
 
     pub fn has(&self, name: &str) -> bool {
-        lookup(&self.entries, name.as_bytes()).is_some()
+        self.entries.get(name.as_bytes()).is_some()
     }
 
     /// Whether the command belongs to a module.
@@ -333,7 +330,7 @@ impl CommandTable {
     /// The kind of a command of the log.
     pub fn fed(&self, name: &[u8]) -> Fed {
         // Redis 8 does not list the internal forms that Search replicates, such as `_FT.CREATE`.
-        let entry = lookup(&self.entries, name).or_else(|| lookup(&self.entries, name.strip_prefix(b"_")?));
+        let entry = self.entries.get(name).or_else(|| self.entries.get(name.strip_prefix(b"_")?));
         let is_own = || name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"raft."));
         match entry.map(|entry| &entry.known) {
             None => Fed::Unknown,
@@ -345,14 +342,14 @@ impl CommandTable {
     }
 
     fn find(&self, name: &[u8], second: Option<&[u8]>) -> Option<&Entry> {
-        let entry = lookup(&self.entries, name)?;
-        let subcommand = entry.subcommands.as_ref().zip(second).and_then(|(names, word)| lookup(names, word));
+        let entry = self.entries.get(name)?;
+        let subcommand = entry.subcommands.as_ref().zip(second).and_then(|(names, word)| names.get(word));
         Some(subcommand.unwrap_or(entry))
     }
 
     /// Whether the server also uses the second word to look this command up.
     pub fn has_subcommands(&self, name: &[u8]) -> bool {
-        lookup(&self.entries, name).is_some_and(|entry| entry.subcommands.is_some())
+        self.entries.get(name).is_some_and(|entry| entry.subcommands.is_some())
     }
 
     /// The lower-case names of the commands of modules.
@@ -363,7 +360,7 @@ impl CommandTable {
     /// The names of all commands, without subcommands, sorted.
     pub fn names(&self) -> Vec<String> {
         let mut names: Vec<String> =
-            self.entries.keys().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
+            self.entries.iter().map(|(name, _)| String::from_utf8_lossy(name).into_owned()).collect();
         names.sort();
         names
     }
@@ -406,16 +403,6 @@ fn words_of(argument: &Reply) -> usize {
     }
 }
 
-fn lookup<'a>(names: &'a Names, name: &[u8]) -> Option<&'a Entry> {
-    let mut buffer = [0u8; MAX_NAME_BYTES];
-    let Some(lower) = buffer.get_mut(..name.len()) else {
-        return names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, entry)| entry);
-    };
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    names.get(&*lower)
-}
-
 /// One element of the reply of `COMMAND`: name, arity, flags, 3 x keys, ACL categories, tips, key specifications,
 /// subcommands (in the same form, their names as `container|subcommand`).
 fn parse_entry(command: &Reply, ignored: &[String]) -> Option<(String, Entry)> {
@@ -432,7 +419,7 @@ fn parse_entry(command: &Reply, ignored: &[String]) -> Option<(String, Entry)> {
         for subcommand in listed {
             let (full_name, entry) = parse_entry(subcommand, ignored)?;
             let (_, last_word) = full_name.rsplit_once('|')?;
-            subcommands.insert(last_word.as_bytes().into(), entry);
+            subcommands.insert(last_word.as_bytes(), entry);
         }
     }
     let has_flag = |flag: &str| flags.iter().any(|found| found.bytes() == Some(flag.as_bytes()));
@@ -631,7 +618,7 @@ mod tests {
     fn the_class_of_every_command_is_as_reviewed() {
         let table = table();
         let mut lines = Vec::new();
-        for (name, entry) in &table.entries {
+        for (name, entry) in table.entries.iter() {
             let name = String::from_utf8_lossy(name);
             match &entry.subcommands {
                 None => lines.push(format!("{name} {:?}", entry.known.class)),
@@ -702,11 +689,11 @@ mod tests {
 
     #[test]
     fn a_command_with_a_long_name_is_known() {
-        let name = "module.".repeat(MAX_NAME_BYTES);
+        let name = "module.".repeat(64);
         let flags = Reply::Array(vec![Reply::Status("write".into())]);
         let command = Reply::Array(vec![Reply::Bulk(name.clone().into()), Reply::Integer(1), flags]);
         let (mut table, (_, entry)) = (table(), parse_entry(&command, &[]).expect("an entry"));
-        table.entries.insert(name.as_bytes().into(), entry);
+        table.entries.insert(name.as_bytes(), entry);
         assert_eq!(table.classify(name.to_uppercase().as_bytes(), None, 1), Class::Write);
     }
 

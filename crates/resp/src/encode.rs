@@ -31,6 +31,10 @@ pub fn write_bulk<B: BufMut>(out: &mut B, bytes: &[u8]) {
 }
 
 fn write_header<B: BufMut>(out: &mut B, marker: u8, mut number: usize) {
+    // Most numbers have one digit, and a line of fixed length needs no call of `memcpy`.
+    if number < 10 {
+        return out.put_slice(&[marker, b'0' + number as u8, b'\r', b'\n']);
+    }
     // Marker, up to 20 digits, CR LF; filled from the end.
     let mut line = [0u8; 23];
     let mut start = line.len() - CRLF.len();

@@ -61,6 +61,7 @@ static IS_REDIS: AtomicBool = AtomicBool::new(false);
 static OUTPUT_LIMIT: AtomicUsize = AtomicUsize::new(0);
 
 /// The lower of the hard and the soft limit on the output of normal clients, in bytes.
+#[inline]
 pub fn output_limit() -> Option<usize> {
     Some(OUTPUT_LIMIT.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
 }

@@ -164,14 +164,22 @@ pub struct Clients {
 }
 
 impl Clients {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.records.borrow().is_empty()
     }
 
+    /// The record of a client, or the default if it has none.
     #[inline]
     pub fn get(&self, id: u64) -> Client {
         let client = self.records.borrow().get(&id).map_or_else(Client::default, |record| record.client);
         Client { watches: client.watches || self.is_suspected(id), ..client }
+    }
+
+    /// Like `get(id).transaction.is_some()`, without a copy of the record.
+    #[inline]
+    pub fn has_transaction(&self, id: u64) -> bool {
+        self.records.borrow().get(&id).is_some_and(|record| record.client.transaction.is_some())
     }
 
     pub fn change<T>(&self, id: u64, change: impl FnOnce(&mut Client) -> T) -> T {
@@ -223,6 +231,7 @@ impl Clients {
         self.unseen_watchers.set(newest);
     }
 
+    #[inline]
     pub fn is_suspected(&self, id: u64) -> bool {
         id <= self.unseen_watchers.get()
     }

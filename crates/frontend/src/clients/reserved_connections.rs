@@ -38,6 +38,7 @@ pub enum Farewell {
 pub struct ReservedConnections(RefCell<BTreeMap<u64, ReservedConnection>>);
 
 impl ReservedConnections {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }

@@ -92,6 +92,7 @@ pub fn is_for_scripts<'w>(name: &[u8], second: impl Fn() -> Option<&'w [u8]>, cl
 }
 
 /// Whether the command has been through the filter. Redis 7.0 filters a command again after a pause of clients.
+#[inline]
 pub fn is_wrapped(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"raft") || name.eq_ignore_ascii_case(b"raft.denyoom")
 }

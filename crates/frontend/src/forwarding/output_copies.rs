@@ -2,16 +2,27 @@
 
 use crate::gate::Socket;
 use rustc_hash::FxHashMap;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The replies to one batch are copied up to this size.
 pub(super) const MAX_BYTES: usize = 4 << 20;
 
+/// The bytes that were copied since a batch began. Each forwarded write asks for them, so they are read without the lock.
+#[derive(Clone, Default)]
+pub(super) struct Length(Arc<AtomicUsize>);
+
+impl Length {
+    #[inline]
+    pub(super) fn get(&self) -> usize {
+        self.0.load(SeqCst)
+    }
+}
+
 struct Copy {
     number: u64,
     bytes: Vec<u8>,
-    room: usize,
+    length: Length,
     /// The connection is lost, so its remaining output goes only into the copy.
     is_diverted: bool,
 }
@@ -34,12 +45,13 @@ impl OutputCopies {
         self.table.lock().expect("no holder of this lock can panic")
     }
 
-    pub(super) fn begin(&self, socket: Socket) {
-        let mut table = self.lock();
+    pub(super) fn begin(&self, socket: Socket) -> Length {
+        let (mut table, length) = (self.lock(), Length::default());
         table.last += 1;
-        let copy = Copy { number: table.last, bytes: Vec::new(), room: MAX_BYTES, is_diverted: false };
+        let copy = Copy { number: table.last, bytes: Vec::new(), length: length.clone(), is_diverted: false };
         table.copies.insert(socket, copy);
         self.has_any.store(true, SeqCst);
+        length
     }
 
     pub(super) fn end(&self, socket: Socket) {
@@ -74,16 +86,12 @@ impl OutputCopies {
     ) {
         if let Some(copy) = self.lock().copies.get_mut(&socket).filter(|copy| copy.number == number) {
             for piece in pieces {
-                let length = piece.len().min(count).min(copy.room);
+                let length = piece.len().min(count).min(MAX_BYTES - copy.length.get());
                 copy.bytes.extend_from_slice(&piece[..length]);
-                (count, copy.room) = (count - length, copy.room - length);
+                copy.length.0.fetch_add(length, SeqCst);
+                count -= length;
             }
         }
-    }
-
-    /// The bytes that were copied since the batch began.
-    pub(super) fn length(&self, socket: Socket) -> usize {
-        self.lock().copies.get(&socket).map_or(0, |copy| MAX_BYTES - copy.room)
     }
 
     /// Moves the new bytes to the end of `output`. Returns whether there were any.

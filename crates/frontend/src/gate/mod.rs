@@ -438,6 +438,7 @@ impl Gate {
     }
 }
 
+#[inline]
 fn connection_of(connections: &mut FxHashMap<Socket, Connection>, client: Client) -> &mut Connection {
     let connection = connections.entry(client.socket).or_default();
     assert!(

@@ -55,10 +55,12 @@ impl SharedReceipts {
     }
 
     /// Whether the stream of this leadership may have receipts. The main thread says so before their effects.
+    #[inline]
     pub fn are_given(&self) -> bool {
         self.are_given.load(SeqCst)
     }
 
+    #[inline]
     pub fn begin_giving(&self) {
         if !self.are_given() {
             self.are_given.store(true, SeqCst);

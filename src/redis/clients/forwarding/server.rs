@@ -92,11 +92,13 @@ impl Host<Real> for Server<'_> {
         self.state.bridge.status()
     }
 
+    #[inline]
     fn admits(&self) -> Admits {
         self.state.gate.admits()
     }
 
-    #[inline]
+    /// In an optimised build each fact costs no more than its own arm.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn is(&self, fact: Fact) -> bool {
         let state = self.state;
         match fact {
@@ -113,7 +115,7 @@ impl Host<Real> for Server<'_> {
             Fact::Tracks(id) => state.tracks(id),
             Fact::Caches(id) => tracking::caches(state, id),
             Fact::HasTrackers => !state.tracking.trackers.borrow().is_empty(),
-            Fact::IsQueuing(id) => state.clients.get(id).transaction.is_some(),
+            Fact::IsQueuing(id) => state.clients.has_transaction(id),
             Fact::HasSentinelClients => state.bridge.has_sentinel_clients(),
             Fact::HasHungUp(id) => output::has_hung_up(id),
             Fact::AwaitsLogin(id) => state.awaits_login(id),
@@ -195,6 +197,7 @@ impl Host<Real> for Server<'_> {
         }
     }
 
+    #[inline]
     fn receipts(&self) -> &SharedReceipts {
         &self.state.bridge.receipts
     }
@@ -211,6 +214,7 @@ impl Host<Real> for Server<'_> {
         api::address_of(client)
     }
 
+    #[inline]
     fn stream_offset(&self) -> u64 {
         output::stream_offset()
     }

@@ -44,7 +44,17 @@ fn own<const KIND: usize>() -> &'static Own {
 
 /// Returns the socket of a client whose output passes the gate from now on, or why it cannot. A table is hooked when
 /// its first client is met, because TLS may be a module that is loaded later.
+#[inline]
 pub fn socket_of(client: Client) -> Result<c_int, String> {
+    let connection = client.connection();
+    if OWN[TCP].get().is_none_or(|tcp| tcp.table != connection.table()) {
+        hook(client)?;
+    }
+    Ok(connection.fd())
+}
+
+/// Hooks the table of the client's connection, unless that is done.
+fn hook(client: Client) -> Result<(), String> {
     let (connection, layout) = (client.connection(), layout());
     let table = connection.table();
     if OWN[TCP].get().is_none() {
@@ -58,7 +68,7 @@ pub fn socket_of(client: Client) -> Result<c_int, String> {
         unsafe { tls::prepare(connection)? };
         install::<TLS>(table);
     }
-    Ok(connection.fd())
+    Ok(())
 }
 
 fn install<const KIND: usize>(table: Table) {

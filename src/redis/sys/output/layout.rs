@@ -11,7 +11,7 @@
 use crate::redis::sys::api::Locked;
 use crate::redis::sys::internals::{function, io_jobs, symbol, symbols};
 use redisraft_model::server::version::{Kind, Server};
-use std::cell::{Cell, RefCell, RefMut, UnsafeCell};
+use std::cell::{Cell, RefCell, UnsafeCell};
 use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
@@ -87,6 +87,7 @@ pub struct Layout {
 
 static LAYOUT: OnceLock<Layout> = OnceLock::new();
 
+#[inline]
 pub fn layout() -> &'static Layout {
     LAYOUT.get().expect("found at load")
 }
@@ -195,12 +196,14 @@ impl Layout {
 }
 
 /// The end of the replication stream. Any thread may ask.
+#[inline]
 pub fn stream_offset() -> u64 {
     // SAFETY: an aligned word of a static variable.
     unsafe { (layout().offset as *const u64).read_volatile() }
 }
 
 /// Whether the server serves clients in the middle of a command or a load. Any thread may ask.
+#[inline]
 pub fn is_yielding() -> bool {
     // SAFETY: a static `int`.
     unsafe { (layout().is_yielding as *const c_int).read_volatile() != 0 }
@@ -234,16 +237,19 @@ impl Connection {
     }
 
     /// One of the words that all kinds of connections have.
+    #[inline]
     fn word(&self, at: usize) -> usize {
         assert!(at < layout().size && at.is_multiple_of(size_of::<usize>()));
         // SAFETY: the position was just checked.
         unsafe { self.field(at) }
     }
 
+    #[inline]
     pub fn table(&self) -> Table {
         Table(self.word(0))
     }
 
+    #[inline]
     pub fn fd(&self) -> c_int {
         // SAFETY: a field of the layout.
         unsafe { self.field(layout().fd) }
@@ -326,20 +332,40 @@ pub fn sharing_pauses<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The clients that the server has begun to free. Some may be freed already.
-fn leaving() -> RefMut<'static, Vec<u64>> {
-    static LEAVING: Locked<RefCell<Vec<u64>>> = Locked::new();
-    LEAVING.get_or_init(RefCell::default).borrow_mut()
+/// What keeps a [`Client`] from outliving the server's client.
+#[derive(Default)]
+struct Lending {
+    /// The clients that the server has begun to free. Some may be freed already.
+    leaving: RefCell<Vec<u64>>,
+    /// The id and the address of the last client that was found, because one command looks its client up many times.
+    /// Invariant: that client is connected, and is not `leaving`.
+    last_found: Cell<Option<(u64, *const c_void)>>,
+    is_lent: Cell<bool>,
 }
 
-/// The id and the address of the last client that was found, because one command looks its client up many times.
-/// Invariant: that client is connected, and is not [`leaving`].
-fn last_found() -> &'static Cell<Option<(u64, *const c_void)>> {
-    static LAST: Locked<Cell<Option<(u64, *const c_void)>>> = Locked::new();
-    LAST.get_or_init(Cell::default)
+#[inline]
+fn lending() -> &'static Lending {
+    static LENDING: Locked<Lending> = Locked::new();
+    LENDING.get_or_init(Lending::default)
 }
 
-thread_local!(static IS_LENT: Cell<bool> = const { Cell::new(false) });
+impl Lending {
+    #[inline]
+    fn find(&self, id: u64) -> *const c_void {
+        match self.last_found.get() {
+            Some((known, pointer)) if known == id => pointer,
+            _ => self.ask_server(id),
+        }
+    }
+
+    fn ask_server(&self, id: u64) -> *const c_void {
+        let pointer = symbols::client(id);
+        if !pointer.is_null() && !self.leaving.borrow().contains(&id) {
+            self.last_found.set(Some((id, pointer)));
+        }
+        pointer
+    }
+}
 
 /// A connected client. Outside of `redis/sys/` only a filter has one.
 #[derive(Clone, Copy)]
@@ -357,24 +383,17 @@ impl<'a> Client<'a> {
     /// The address of the connected client with this id, or null.
     #[inline]
     pub(in crate::redis::sys) fn find(id: u64) -> *const c_void {
-        let last = last_found();
-        if let Some((_, pointer)) = last.get().filter(|(known, _)| *known == id) {
-            return pointer;
-        }
-        let pointer = symbols::client(id);
-        if !pointer.is_null() && !leaving().contains(&id) {
-            last.set(Some((id, pointer)));
-        }
-        pointer
+        lending().find(id)
     }
 
     /// Lends the client to `work`, unless it is gone. The internal clients of scripts and modules are not found.
     pub(in crate::redis::sys) fn with<T>(id: u64, work: impl FnOnce(Client) -> T) -> Option<T> {
+        let lending = lending();
         // SAFETY: the server has just named this client, and `before_free` lets it free none until `work` returns.
-        let client = unsafe { Client::at(id, Client::find(id)) }?;
-        let outer = IS_LENT.replace(true);
+        let client = unsafe { Client::at(id, lending.find(id)) }?;
+        let outer = lending.is_lent.replace(true);
         let result = work(client);
-        IS_LENT.set(outer);
+        lending.is_lent.set(outer);
         Some(result)
     }
 
@@ -390,24 +409,26 @@ impl<'a> Client<'a> {
 
     /// To be called when the server is about to free a connected client.
     pub(in crate::redis::sys) fn before_free(id: u64) {
-        assert!(!IS_LENT.get(), "no client is freed while one is lent");
-        leaving().retain(|other| symbols::is_connected(*other));
-        leaving().push(id);
-        last_found().take();
+        let Lending { leaving, last_found, is_lent } = lending();
+        assert!(!is_lent.get(), "no client is freed while one is lent");
+        leaving.borrow_mut().retain(|other| symbols::is_connected(*other));
+        leaving.borrow_mut().push(id);
+        last_found.take();
     }
 
     /// Clears the list of leaving clients, because no client is being freed between two turns. A master's client may
     /// come back with the same id, and no event reports that.
     pub(in crate::redis::sys) fn begin_turn() {
-        leaving().clear();
-        last_found().take();
+        lending().leaving.borrow_mut().clear();
+        lending().last_found.take();
     }
 
     /// Whether the server is freeing the client. Nothing may then put the client into the server's queue of clients to
     /// free, as a failed write or a reply beyond the output limit would: the server would free its node of that queue
     /// twice.
+    #[inline]
     pub(in crate::redis::sys) fn is_leaving(self) -> bool {
-        leaving().contains(&self.id)
+        lending().leaving.borrow().contains(&self.id)
     }
 
     /// # Safety
@@ -420,6 +441,7 @@ impl<'a> Client<'a> {
         self.pointer
     }
 
+    #[inline]
     pub(in crate::redis::sys) fn connection(self) -> &'a Connection {
         // SAFETY: a connected client has a connection, which the server frees with it.
         let connection = unsafe { self.pointer.cast::<&Connection>().add(layout().connection).read() };
@@ -431,6 +453,7 @@ impl<'a> Client<'a> {
     }
 
     /// Whether the server has output for the client that it has not written.
+    #[inline]
     pub fn has_replies(self) -> bool {
         // SAFETY: the client is alive.
         unsafe { (layout().has_replies)(self.pointer) != 0 }
@@ -451,6 +474,7 @@ impl<'a> Client<'a> {
     }
 
     /// The I/O thread of Redis 8 that has the client now. Its number is the second byte after the connection.
+    #[inline]
     fn thread(self) -> Option<c_int> {
         // SAFETY: the client is alive, and has that field on a server whose threads have loops.
         let number = || unsafe { self.pointer.cast::<u8>().add(25).read_volatile() };
@@ -539,6 +563,7 @@ impl<'a> Client<'a> {
     ///
     /// # Safety
     /// The caller is within [`Client::alone`].
+    #[inline]
     pub(in crate::redis::sys) unsafe fn schedule_write(self) {
         match (self.has_replies(), self.thread()) {
             (false, _) => {}

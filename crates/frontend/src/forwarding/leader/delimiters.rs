@@ -8,7 +8,7 @@
 
 use super::{Connection, Nodes, Service};
 use crate::forwarding::host::{Effect, Fact, Handles, Host};
-use redisraft_net::{Aside, Delimiter};
+use redisraft_net::Aside;
 
 /// The progress of a connection's last command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,10 +36,6 @@ pub struct Arrival {
 }
 
 impl Connection {
-    pub(super) fn delimiter(&self) -> Option<Delimiter> {
-        (self.service == Service::Delimited).then(|| Delimiter::of(self.nonce.as_bytes()))
-    }
-
     /// Sends a note on the present command, which has written nothing yet.
     pub(super) fn send_note<H: Handles>(&self, host: &mut impl Host<H>, client: u64, words: &[&[u8]]) {
         host.carry_out(Effect::Append(client, &Aside::note(words, self.nonce.as_bytes())));
@@ -54,7 +50,7 @@ impl Connection {
     }
 
     fn send_delimiter<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
-        if let Some(delimiter) = self.delimiter() {
+        if let Some(delimiter) = &self.delimiter {
             host.carry_out(Effect::Append(client, delimiter.bytes()));
         }
     }

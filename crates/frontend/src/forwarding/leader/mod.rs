@@ -20,7 +20,7 @@ use receipts::Issuer;
 pub(super) use receipts::LONG_BATCH_BYTES;
 use redisraft_model::limits::WHOLE_TURN_BYTES;
 use redisraft_model::records::receipts::Writer;
-use redisraft_net::{BatchName, PoisonCommand, Tag};
+use redisraft_net::{BatchName, Delimiter, PoisonCommand, Tag};
 use redisraft_storage::limits::Secret;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -62,6 +62,8 @@ pub enum Service {
 struct Connection {
     nonce: String,
     service: Service,
+    /// Present if the service is [`Service::Delimited`].
+    delimiter: Option<Delimiter>,
     /// A pipelined command was redirected. No later one may be executed, even if this node leads again: it would
     /// overtake that one, and be sent again (P1, P2).
     is_barred: bool,
@@ -155,6 +157,7 @@ impl Nodes {
         let mut connections = self.connections.borrow_mut();
         let connection = connections.entry(client).or_default();
         (connection.nonce, connection.service) = (nonce.into(), service);
+        connection.delimiter = (service == Service::Delimited).then(|| Delimiter::of(nonce.as_bytes()));
     }
 
     /// Names the command that the filter has just seen, if the client is a forwarding node.
@@ -248,7 +251,7 @@ impl Nodes {
             host.carry_out(Effect::Flush(client.id));
             connection.is_cut = host.is(Fact::HasReplies(client.id));
         }
-        let delimiter = connection.delimiter();
+        let delimiter = connection.delimiter;
         connection.issuer =
             (!connection.is_stopped()).then(|| Issuer::new(tag, client, delimiter, host.copies()));
         true
@@ -293,6 +296,7 @@ impl Nodes {
         self.last_write.take();
     }
 
+    #[inline]
     fn list(&self, client: u64, connection: &mut Connection) {
         if connection.issuer.as_ref().is_some_and(Issuer::is_active) && !connection.is_listed {
             connection.is_listed = true;

@@ -10,7 +10,7 @@
 //! An answer that has a delimiter on the connection is logged as a bulk string, so its length is in the receipt.
 
 use crate::forwarding::host::{Effect, Fact, Handles, Host};
-use crate::forwarding::output_copies::{self, OutputCopies};
+use crate::forwarding::output_copies::{self, Length, OutputCopies};
 use crate::gate::{Client, Socket};
 use redisraft_model::records::receipts::Writer;
 use redisraft_net::{Aside, Bounds, Delimiter, Framing, PoisonCommand, Tag};
@@ -41,8 +41,9 @@ fn returns_string<'w>(name: &[u8], word: impl Fn(usize) -> Option<&'w [u8]>) -> 
 pub struct Issuer {
     pub tag: Tag,
     client: u64,
-    /// Present while the server's output is copied.
+    /// These two are present while the server's output is copied.
     socket: Option<Socket>,
+    copied: Option<Length>,
     /// `seen` counts the commands that have arrived. `begun` counts them up to the last command that may write.
     seen: usize,
     begun: usize,
@@ -67,11 +68,11 @@ pub struct Issuer {
 impl Issuer {
     pub fn new(tag: Tag, client: Client, delimiter: Option<Delimiter>, copies: &OutputCopies) -> Issuer {
         let socket = (tag.writes > 0).then_some(client.socket);
-        socket.into_iter().for_each(|socket| copies.begin(socket));
         Issuer {
             tag,
             client: client.id,
             socket,
+            copied: socket.map(|socket| copies.begin(socket)),
             seen: 0,
             begun: 0,
             is_parked: false,
@@ -105,6 +106,7 @@ impl Issuer {
     }
 
     /// Names the last command that has come.
+    #[inline]
     pub fn poison_command(&self) -> PoisonCommand {
         PoisonCommand::new(self.tag.name, self.seen.saturating_sub(1))
     }
@@ -116,12 +118,12 @@ impl Issuer {
 
     /// The bytes of the replies so far, which another write would bring into the log. Inexact above `LONG_BATCH_BYTES`.
     pub fn replied_bytes<H: Handles>(&self, host: &mut impl Host<H>) -> usize {
-        let Some(socket) = self.socket.filter(|_| self.seen > 0) else { return 0 };
-        let mut written = host.copies().length(socket);
+        let Some(copied) = self.copied.as_ref().filter(|_| self.seen > 0) else { return 0 };
+        let mut written = copied.get();
         let must_flush = self.may_have_returned_string && host.is(Fact::UndercountsBacklog);
         while must_flush && written < LONG_BATCH_BYTES && host.is(Fact::HasReplies(self.client)) {
             host.carry_out(Effect::Flush(self.client));
-            if std::mem::replace(&mut written, host.copies().length(socket)) == written {
+            if std::mem::replace(&mut written, copied.get()) == written {
                 // After a failed write the server drops all further replies, so no receipt could have the next one.
                 if host.is(Fact::HasHungUp(self.client)) {
                     return LONG_BATCH_BYTES;
@@ -164,6 +166,7 @@ impl Issuer {
 
     fn read(&mut self, nonce: &[u8]) {
         let mut start = 0;
+        self.answers.reserve(self.output.len());
         while self.replies < self.begun() {
             let Ok(Some(Bounds { length, next })) = self.framing.find(&self.output[start..]) else { break };
             self.add_answer(start..start + length, nonce);
@@ -232,6 +235,7 @@ impl Issuer {
     }
 
     pub fn end_copy(&mut self, copies: &OutputCopies) {
+        self.copied = None;
         self.socket.take().into_iter().for_each(|socket| copies.end(socket));
     }
 }
