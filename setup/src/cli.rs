@@ -8,8 +8,11 @@ use clap::{value_parser, ArgAction, Args, Parser, Subcommand};
 use crate::address::Address;
 
 pub const NAME: &str = "redis-raft";
-/// The page of the manual, as the package installs it.
+/// The pages of the manual, as the package installs them.
 pub const PAGE: &str = "/usr/share/doc/redis-raft/docs/setup.md";
+pub const ADD_NODE_PAGE: &str = "/usr/share/doc/redis-raft/docs/add-node.md";
+pub const PASSWORD_PAGE: &str = "/usr/share/doc/redis-raft/docs/change-password.md";
+pub const TOKENS_PAGE: &str = "/usr/share/doc/redis-raft/docs/tokens.md";
 
 const EXAMPLES: &str = "\
 Example, as root, with the machines a, b and c for the cluster, and app for your program:

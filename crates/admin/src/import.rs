@@ -156,7 +156,7 @@ impl Completeness {
         if host.is_watched() {
             return Err(format!(
                 "a Sentinel watches {}, and sends the writers to another replica when it is paused or stopped: \
-                 run RAFT.CLUSTER INIT TAKEOVER as docs/data.md says",
+                 run RAFT.CLUSTER INIT TAKEOVER as docs/move-in-sentinel.md says",
                 source.address
             ));
         }

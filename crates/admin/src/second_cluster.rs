@@ -76,7 +76,7 @@ impl Watch {
                 let alike = if name.is_empty() { "" } else { " of the same name" };
                 format!(
                     "the seed {seed} is in another cluster{alike}, {id}: keep one of the two, or correct raft.seeds \
-                     (docs/troubleshooting.md#a-seed-is-in-another-cluster)"
+                     (docs/two-clusters.md)"
                 )
             })
         });

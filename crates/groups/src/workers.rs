@@ -239,13 +239,13 @@ fn log_changes(before: &Map, after: &Map) {
     }
     if !after.orphaned.difference(&before.orphaned).is_empty() {
         log::error!(
-            "another group owns the slots {}, whose keys are still here: see docs/groups.md",
+            "another group owns the slots {}, whose keys are still here: see docs/restore-group.md#stranded-keys",
             after.orphaned
         );
     }
     if before.cluster_id.is_some() && after.cluster_id.is_none() {
         log::error!(
-            "this group serves no key: the others know of a newer group {}, see docs/groups.md",
+            "this group serves no key: the others know of a newer group {}, see docs/restore-group.md",
             after.name
         );
     }

@@ -125,7 +125,7 @@ pub fn check(past: Option<&Map>, present: &Map) -> Result<Moved, String> {
         (Some(past), _) if past.name != *name => format!("that is the past of group {}, and this is group {name}", past.name),
         _ if !moved.is_empty() && owned.difference(&moved).is_empty() => format!(
             "the slots {moved} have changed their owner since that moment, and none has stayed in this group: choose a \
-             later moment, or restore all groups as docs/backups.md says"
+             later moment, or restore all groups as docs/restore-groups.md says"
         ),
         (_, Some((_, open))) => format!("slots of this group are moving: end that by RAFT.SLOTS CANCEL {}", open.name),
         _ if present.is_moving() => "slots of this group are moving: see RAFT.SLOTS MOVES".into(),

@@ -92,7 +92,7 @@ readinessProbe:
 {{- end -}}
 {{- end -}}
 
-{{/* The settings that belong to the cluster, as in docs/users.md. The leader's steward sets them. */}}
+{{/* The settings that belong to the cluster, as in docs/shared-settings.md. The leader's steward sets them. */}}
 {{- define "raft.sharedNames" -}}
 maxmemory maxmemory-policy maxmemory-samples notify-keyspace-events proto-max-bulk-len acl-pubsub-default
 raft.election-timeout raft.request-timeout raft.quorum-reads raft.read-lease raft.read-lease-ms raft.follower-proxy

@@ -52,7 +52,7 @@ fn beyond_repair(mut failure: Failure) -> Failure {
     if let Failure::Log(LogError::Corrupt { advice, .. }) = &mut failure {
         *advice = "nothing was changed, and this damage cannot be repaired. Do not put an older copy of the file back. \
                    Once the other members have a leader, move this directory aside, and start the node: it joins as a new \
-                   one (docs/operations.md#replace). If the majority is lost, recover another node, or restore a backup"
+                   one (docs/replace-node.md). If the majority is lost, recover another node, or restore a backup"
             .into();
     }
     failure

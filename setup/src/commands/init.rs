@@ -11,7 +11,7 @@ use super::bring_up::{self, LocalData, Start};
 use super::members;
 use crate::address::{self, Address};
 use crate::certificates::Authority;
-use crate::cli::{InitArguments, PAGE};
+use crate::cli::{InitArguments, ADD_NODE_PAGE, PAGE};
 use crate::connection::{reach, Connection, Login};
 use crate::files::node::{self, Node};
 use crate::files::plan::{Access, Plan};
@@ -205,8 +205,8 @@ fn check_repeated(
         return Ok(());
     };
     Err(format!(
-        "this machine is the node {} of the cluster {}, with {}, and this command asks for {difference}. See \"A \
-         further node\" or \"Start again\" in {PAGE}",
+        "this machine is the node {} of the cluster {}, with {}, and this command asks for {difference}. See \
+         {ADD_NODE_PAGE}, or \"Start again\" in {PAGE}",
         node.address.short(),
         cluster.name,
         address::listed(&cluster.seeds)

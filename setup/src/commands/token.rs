@@ -6,7 +6,7 @@ use sha2::Sha256;
 
 use super::members;
 use crate::address;
-use crate::cli::{TokenArguments, PAGE};
+use crate::cli::{TokenArguments, TOKENS_PAGE};
 use crate::connection::{Connection, Failure, Login};
 use crate::files::node::Node;
 use crate::machine::layout::Layout;
@@ -46,7 +46,7 @@ fn gateway_token(
     let failed = |failure| node.failed(layout, &failure);
     if info_field(&connection.info(&["raft"]).map_err(failed)?, "raft_config_shared") != Some("yes") {
         return Err(
-            "the cluster does not share its users, which a gateway's token needs: see docs/users.md".into()
+            "the cluster does not share its users, which a gateway's token needs: see docs/users.md#turn-sharing-on".into()
         );
     }
     let users = connection.call(&["ACL", "USERS"]).map_err(failed)?;
@@ -89,7 +89,7 @@ fn check_login(node: &Node, login: &Login, gateway_user: &str, user: &str) -> Re
         match failure.is_wrong_login() {
             true => format!(
                 "the user {} is off, or has another password than the token would have. Choose another name with \
-                 --user, or delete {gateway_user} and {user}: see \"Tokens\" in {PAGE}",
+                 --user, or delete {gateway_user} and {user}: see {TOKENS_PAGE}",
                 login.user
             ),
             false => format!("the node {} {failure}", node.address),

@@ -8,7 +8,7 @@ use super::plan::{Access, Plan};
 use super::read;
 use crate::address::{self, Address, DEFAULT_PORT};
 use crate::certificates::{self, Authority, Identity};
-use crate::cli::PAGE;
+use crate::cli::{PAGE, PASSWORD_PAGE};
 use crate::connection::{Connection, Failure, Login};
 use crate::machine::layout::Layout;
 use crate::token::NodeToken;
@@ -107,10 +107,9 @@ impl Node {
                 format!(". Start it with `systemctl start {}-server`", layout.product)
             }
             Failure::Unreachable(_) => format!(". Start it, or read {}", layout.node_log.display()),
-            _ if failure.is_wrong_login() => format!(
-                " Its password is not that of {}: see \"Change the password\" in {PAGE}",
-                layout.node_config.display()
-            ),
+            _ if failure.is_wrong_login() => {
+                format!(" Its password is not that of {}: see {PASSWORD_PAGE}", layout.node_config.display())
+            }
             _ => String::new(),
         };
         format!("the node {} {failure}{cure}", self.address)

@@ -103,7 +103,7 @@ fn check_is_complete(
     let otherwise = match has_majority {
         true => "If you are sure that the missing members do not run anywhere, add FORCE",
         false => {
-            "The others are no majority: if the missing logs are lost for good, see docs/troubleshooting.md"
+            "The others are no majority: if the missing logs are lost for good, see docs/lost-majority.md"
         }
     };
     Err(format!(

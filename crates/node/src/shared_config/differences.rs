@@ -90,7 +90,9 @@ impl Differences {
                 _ => format!("{name} ('{}', not '{}')", value.escape_debug(), usual.escape_debug()),
             };
             let names = found.iter().map(shown).collect::<Vec<_>>().join(", ");
-            log::warn!("node {id} differs from the others in {names}: see docs/users.md");
+            log::warn!(
+                "node {id} differs from the others in {names}: see docs/shared-settings.md#nodes-that-differ"
+            );
         }
         self.logged = self.found.clone();
     }

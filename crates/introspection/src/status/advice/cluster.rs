@@ -6,7 +6,7 @@ use redisraft_model::cluster::address;
 use redisraft_model::status::State;
 use redisraft_storage::log::shell_word;
 
-const RECOVERY: &str = "docs/troubleshooting.md#a-majority-is-lost-for-good";
+const RECOVERY: &str = "docs/lost-majority.md";
 
 impl Advice<'_> {
     pub(super) fn steps(&self) -> Vec<Step> {
@@ -47,7 +47,7 @@ impl Advice<'_> {
                            to do, so ask the other nodes for RAFT.STATUS. Members without a leader may also let a \
                            join time out.";
         let all_lost = "If no node has a log any more, put a copy of the backups on one host, and send its node \
-                        RAFT.CLUSTER INIT FROM /PATH/OF/THE/COPY. That restores data and users: docs/backups.md#restore-a-lost-cluster";
+                        RAFT.CLUSTER INIT FROM /PATH/OF/THE/COPY. That restores data and users: docs/restore-cluster.md";
         let password = "If the seeds refuse this node's login, send this node CONFIG SET raft.cluster-password PASSWORD, \
                         and correct its configuration file.";
         match self.overview.status.state {
@@ -141,7 +141,7 @@ impl Advice<'_> {
         let (command, rest) = match self.overview.status.shares_config {
             true => (
                 "CONFIG SET raft.override-config 'raft.election-timeout=3s raft.request-timeout=200ms'",
-                ", and then follow docs/users.md#take-a-value-back",
+                ", and then follow docs/shared-settings.md#take-a-value-back",
             ),
             false => (
                 "CONFIG SET raft.election-timeout 3s raft.request-timeout 200ms",

@@ -69,7 +69,7 @@ impl Advice<'_> {
             Some(DialFault::OtherSecret) => step(
                 format!(
                     "Either {addr} or this node runs on a directory from before RAFT.ROTATE_SECRET. Replace the node \
-                     that hears no leader: docs/operations.md#replace"
+                     that hears no leader: docs/replace-node.md"
                 ),
                 [],
             ),
@@ -194,12 +194,7 @@ impl Advice<'_> {
     }
 
     fn for_lag(&self, addr: &str) -> Step {
-        step(
-            format!(
-                "Wait until {addr} has caught up. If its LAG grows, see docs/monitoring.md#why-is-it-slow"
-            ),
-            [],
-        )
+        step(format!("Wait until {addr} has caught up. If its LAG grows, see docs/slow.md"), [])
     }
 
     fn for_ineligibility(&self, addr: &str, ineligibility: Ineligibility) -> Option<Step> {
