@@ -298,12 +298,11 @@ fn print(directory: &Path, report: &Report, output: &mut Output) -> std::io::Res
          several nodes that are left, recover the one whose last entry has the highest term, then the highest index"
     )?;
     let would = if report.applied { "" } else { "would be " };
-    writeln!(
-        output,
-        "new: {would}cluster {} from term {} on, with a new secret",
-        after.cluster_id.as_ref().unwrap_or(&unknown),
-        report.term
-    )?;
+    let cluster = match &after.cluster_id {
+        Some(id) => format!("cluster {id}"),
+        None => "a cluster with a random id,".into(),
+    };
+    writeln!(output, "new: {would}{cluster} from term {} on, with a new secret", report.term)?;
     after.members.iter().try_for_each(|member| member.print("new: ", output))?;
     if !report.applied {
         return writeln!(output, "dry run: nothing was changed; add --apply to do this");

@@ -67,7 +67,7 @@ fn a_dry_run_says_all_and_changes_nothing() {
         "known: entries up to 2 were committed",
         "unknown: whether entries 3..=5 were",
         "loss: what the other nodes had",
-        "new: would be cluster made at random from term 5 on",
+        "new: would be a cluster with a random id, from term 5 on, with a new secret",
         "new: voter 5 at host:1, peers at host:10001",
         "dry run: nothing was changed",
     ] {
