@@ -1,9 +1,8 @@
 //! `RAFT.FORWARD ENDORSE`, the one request that a gateway's forwarding links carry to other members than the leader.
 
-use bytes::Bytes;
 use redisraft_consensus::NodeId;
 use redisraft_model::bridge::ToLinks;
-use redisraft_net::{BatchOutcome, Endorsement, Forward, ForwardedSession, MEMBER_CONNECTIONS};
+use redisraft_net::{BatchOutcome, Endorsement, Forward, MEMBER_CONNECTIONS};
 use redisraft_resp::{parse_reply, Reply};
 use std::ops::Range;
 
@@ -38,14 +37,5 @@ impl Endorsing {
 
 /// Sends request `number` on `connection` to the server of `node`.
 pub(crate) fn request(connection: u64, number: u64, node: NodeId, address: &str) -> ToLinks {
-    ToLinks::Forward(Forward {
-        client: connection,
-        number,
-        node,
-        address: address.into(),
-        forwarded_session: ForwardedSession::publisher(),
-        commands: vec![Bytes::from_static(COMMAND)],
-        continues: false,
-        tag: None,
-    })
+    ToLinks::Forward(Forward::of_publisher(connection, number, node, address, COMMAND))
 }

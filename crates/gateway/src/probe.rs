@@ -5,11 +5,10 @@
 //! and `raft.follower-proxy`. The result decides only what the gateway reports. Commands are attempted in any case.
 
 use crate::events::{Effect, View};
-use bytes::Bytes;
 use redisraft_model::bridge::ToLinks;
 use redisraft_model::tap::Leader;
 use redisraft_net::client::ErrorCode;
-use redisraft_net::{BatchOutcome, Forward, ForwardedSession, DECLINED};
+use redisraft_net::{BatchOutcome, Forward, DECLINED};
 
 /// The connection of probes. The main thread numbers its connections from 1.
 pub const PROBE_CONNECTION: u64 = u64::MAX;
@@ -46,16 +45,7 @@ pub enum ProbeFailure {
 
 /// Sends probe `number` to the server of `node`.
 pub fn request(number: u64, node: u64, address: &str) -> ToLinks {
-    ToLinks::Forward(Forward {
-        client: PROBE_CONNECTION,
-        number,
-        node,
-        address: address.into(),
-        forwarded_session: ForwardedSession::publisher(),
-        commands: vec![Bytes::from_static(COMMAND)],
-        continues: false,
-        tag: None,
-    })
+    ToLinks::Forward(Forward::of_publisher(PROBE_CONNECTION, number, node, address, COMMAND))
 }
 
 pub(crate) fn result_of(outcome: &BatchOutcome) -> Result<(), ProbeFailure> {

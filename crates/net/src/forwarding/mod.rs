@@ -81,6 +81,26 @@ pub struct Forward {
 }
 
 impl Forward {
+    /// A batch of one command that the sender makes itself, with the session [`ForwardedSession::publisher`].
+    pub fn of_publisher(
+        client: u64,
+        number: u64,
+        node: u64,
+        address: &str,
+        command: &'static [u8],
+    ) -> Forward {
+        Forward {
+            client,
+            number,
+            node,
+            address: address.into(),
+            forwarded_session: ForwardedSession::publisher(),
+            commands: vec![Bytes::from_static(command)],
+            continues: false,
+            tag: None,
+        }
+    }
+
     pub fn is_shared(&self) -> bool {
         self.tag.is_some_and(|tag| tag.is_shared)
     }
