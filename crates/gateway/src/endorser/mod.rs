@@ -1,4 +1,5 @@
-//! Gets the near member's endorsement for each batch without writes, so that the leader needs no round to answer it.
+//! Gets the near member's endorsement for each batch without writes. The leader can then answer that batch without
+//! first asking its followers whether it still leads.
 //!
 //! The [`Endorser`] runs on the raft thread, and all messages for the forwarding links pass through it. One request to
 //! the near member is under way at a time, and the batches that come meanwhile share the next one.
@@ -6,8 +7,8 @@
 //! * G3: A batch gets only an endorsement that was requested after the batch had come. That is a gateway's part of P26.
 //! * G4: The messages for one connection keep their order, and a change of leader overtakes no batch. A message that
 //!   needs no endorsement waits only behind a batch of its own connection.
-//! * G5: A batch waits for at most half of the leader's time. Once an answer is overdue or has no endorsement, no batch
-//!   waits until a later request has been answered in time.
+//! * G5: A batch waits for at most half of a round trip to the leader. Once an answer takes longer than that or has no
+//!   endorsement, batches are sent without waiting, until a later request brings an endorsement in time.
 
 use crate::endorsing::{self, Endorsing, ENDORSING_CONNECTION};
 use redisraft_model::bridge::ToLinks;
@@ -15,14 +16,14 @@ use redisraft_model::status::{Distances, NearMember};
 use redisraft_net::{Forward, Forwarded};
 use std::collections::BTreeSet;
 
-/// An overdue request is given up after this time, and its connection is closed.
+/// A request that is overdue (G5) by this much is given up, and its connection is closed.
 const GIVE_UP_US: u64 = 3_000_000;
 /// The pause after a request that has brought no endorsement.
 const PAUSE_US: u64 = 250_000;
 /// The connection to the near member is closed when it has been idle for this long.
 const IDLE_US: u64 = 10_000_000;
 
-/// A message that the links have not got yet.
+/// A message that has not been passed on to the forwarding links yet.
 struct Queued {
     message: ToLinks,
     /// Set while the message is a batch that waits for an endorsement.
@@ -32,7 +33,7 @@ struct Queued {
 #[derive(Clone, Copy)]
 struct Wait {
     since_us: u64,
-    /// The number of the first request after the batch has come.
+    /// The number of the first request that is sent after the batch has come. Earlier requests cannot endorse it (G3).
     first_request: u64,
 }
 
@@ -40,7 +41,7 @@ struct Wait {
 enum Connection {
     #[default]
     Closed,
-    /// The last request is under way.
+    /// Request number `last_request` has been sent, and has no answer yet.
     Asking {
         since_us: u64,
     },
@@ -58,12 +59,12 @@ enum Connection {
 #[derive(Default)]
 pub struct Endorser {
     near: Option<NearMember>,
-    /// Half of the leader's time.
+    /// How long a batch may wait for its endorsement: half of a round trip to the leader (G5).
     patience_us: u64,
     queue: Vec<Queued>,
     connection: Connection,
     last_request: u64,
-    /// The last request has brought no endorsement in time. Batches then still cause requests, and do not wait for them.
+    /// The last request has brought no endorsement in time. Batches then still cause requests, but do not wait for them.
     is_unreliable: bool,
     pause_until_us: u64,
 }
@@ -97,7 +98,9 @@ impl Endorser {
         }
     }
 
-    /// Appends the messages that the links are to get now. `distances` are those that the gateway has last published.
+    /// Moves the queued messages that need not wait any longer to `for_links`, which the caller passes to the forwarding
+    /// links. Also adds the messages that ask the near member for an endorsement, or close the connection to it.
+    /// `distances` are those that the gateway has last published.
     pub fn advance(&mut self, distances: &Distances, now_us: u64, for_links: &mut Vec<ToLinks>) {
         self.follow(distances, for_links);
         self.expire(now_us, for_links);
@@ -129,7 +132,7 @@ impl Endorser {
         }
     }
 
-    /// When [`Endorser::advance`] is due, or `u64::MAX`.
+    /// When [`Endorser::advance`] must next be called, or `u64::MAX` if nothing can time out.
     pub fn deadline_us(&self) -> u64 {
         let of_connection = match self.connection {
             Connection::Closed | Connection::Failed => u64::MAX,
@@ -141,7 +144,7 @@ impl Endorser {
         oldest.map_or(of_connection, |wait| of_connection.min(wait.since_us + self.patience_us))
     }
 
-    /// Begins anew if another member is near, or none.
+    /// Adopts `distances`. If the near member has changed or is gone, closes the connection and forgets its failures.
     fn follow(&mut self, distances: &Distances, for_links: &mut Vec<ToLinks>) {
         self.patience_us = distances.leader_us.unwrap_or(0) / 2;
         let [own, new] =

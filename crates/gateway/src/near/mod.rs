@@ -1,11 +1,11 @@
 //! Finds the *near member*: a follower that gives endorsements, and answers this gateway much sooner than the leader.
 //!
-//! In a *round* the gateway times a few requests for an endorsement at each member, and keeps the shortest time. The first
-//! request on a connection does not count, because it includes the handshake, and a proxy may answer the connect itself.
-//! The connections are closed after their last request.
+//! In a *round* the gateway times a few requests for an endorsement at each member, and keeps the shortest time. The
+//! first request on a connection is not timed, because it includes the handshake. The time to connect would be no
+//! measure either, because a proxy may accept the connection itself. Each connection is closed after its last request.
 //!
-//! The times change the near member only if two rounds in a row agree. A near member that leads, fails, moves or is
-//! removed is given up at once. Nothing here concerns the gateway's readiness.
+//! The times change the near member only if two rounds in a row agree. A near member that becomes the leader, fails,
+//! changes its address or is removed is given up at once. Nothing here affects whether the gateway is ready.
 
 use crate::endorsing::{self, Endorsing, TIMING_CONNECTIONS};
 use crate::events::{Effect, View};
@@ -16,35 +16,36 @@ use redisraft_model::status::{Distances, NearMember};
 use redisraft_model::tap::Outline;
 use std::collections::BTreeMap;
 
-/// The requests that count, at each member in each round.
+/// How many requests are timed at each member in a round, not counting the first, which includes the handshake.
 const SAMPLES: usize = 5;
 /// The pause between two requests, so that one busy moment does not delay them all.
 const SAMPLE_PAUSE_US: u64 = 10_000;
-/// A round begins this long after a change of the leader or the members. The clients' connections go first.
+/// A round begins this long after a change of the leader or the members, so that the clients reconnect first.
 const SETTLE_US: u64 = 100_000;
 /// After a change, the pause between rounds grows from `MIN_PAUSE_US` to `PERIOD_US`. A member that has just joined or
 /// started gives its first endorsement a little later, and the gateway is not told of that.
 const MIN_PAUSE_US: u64 = 1_000_000;
 const PERIOD_US: u64 = 60_000_000;
 const PAUSE_FACTOR: u64 = 4;
-/// A smaller gain is not worth a further request for each batch.
+/// A near member must answer at least this much sooner than the leader. Less is not worth an extra request per batch.
 const MIN_GAIN_US: u64 = 300;
 
 fn is_much_nearer(time_us: u64, other_us: u64) -> bool {
     2 * time_us < other_us && time_us + MIN_GAIN_US <= other_us
 }
 
-/// A weaker condition, so that a member at the limit does not come and go.
+/// Whether the near member stays near. This asks less than [`is_much_nearer`], so that a member whose time is close to
+/// that threshold is not chosen and dropped in turns.
 fn stays_near(time_us: u64, leader_us: u64) -> bool {
     3 * time_us < 2 * leader_us && time_us + MIN_GAIN_US / 2 <= leader_us
 }
 
-/// The timing of one member.
+/// The measurement of one member in a round.
 struct Timing {
     member: NodeId,
     /// The number of the request under way, and when it was sent.
     request: Option<(u64, u64)>,
-    /// When the request under way is given up, or else when the next one is sent.
+    /// When the request under way times out. If none is under way, when the next one is sent.
     due_us: u64,
     answers: usize,
     least_us: u64,
@@ -54,10 +55,10 @@ struct Timing {
 struct Round {
     /// The members whose timing has not begun.
     waiting: Vec<NodeId>,
-    /// By connection.
+    /// The measurements under way, by the number of their connection.
     timings: BTreeMap<u64, Timing>,
     leader_us: Option<u64>,
-    /// The times of the followers that give endorsements.
+    /// The shortest round trip to each follower that has answered all requests with an endorsement.
     followers_us: BTreeMap<NodeId, u64>,
 }
 
@@ -71,7 +72,7 @@ pub(super) struct Survey {
     due_us: u64,
     pause_us: u64,
     last_request: u64,
-    /// The near member according to the last round alone.
+    /// The member that the last round has chosen. It becomes the near member if the next round chooses it too.
     proposed: Option<NodeId>,
     distances: Distances,
 }
@@ -88,7 +89,8 @@ impl Survey {
         }
     }
 
-    /// Takes the outline of a member that hears the newest leader, and keeps up.
+    /// Takes the leader and the members from `outline`, and starts over if they have changed. The outline must come from
+    /// a member that hears the newest leader and does not lag.
     pub fn on_outline(&mut self, outline: &Outline, now_us: u64, effects: &mut Vec<Effect>) {
         let leader = outline.leader.as_ref().map(|leader| (leader.term, leader.id));
         let members = || outline.members.iter().filter(|member| !member.has_failed);
@@ -137,7 +139,7 @@ impl Survey {
         effects.push(Effect::TellLinks(ToLinks::EndForward { client }));
     }
 
-    /// Begins or ends a round, and sends or gives up requests, if it is time to.
+    /// Does what is due: begins a round, sends requests, gives up those that have timed out, and ends the round.
     pub fn advance(&mut self, view: &View, effects: &mut Vec<Effect>) {
         let now_us = view.now_us;
         if self.round.is_none() && now_us >= self.deadline_us() {

@@ -291,10 +291,10 @@ pub struct GatewayStatus {
     pub distances: Distances,
 }
 
-/// How long a gateway waits for the answers of members.
+/// The round-trip times that a gateway has measured to the leader and to its near member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distances {
-    /// `None` until the leader has been timed, and if its release takes no endorsements.
+    /// `None` if the leader has not been timed yet, has not answered, or runs a release without endorsements.
     pub leader_us: Option<u64>,
     pub near: Option<NearMember>,
 }
