@@ -41,6 +41,8 @@ const MAX_REPORT_BYTES: usize = 256 << 10;
 pub(super) const MAX_NAME_BYTES: usize = 64 << 10;
 /// How a leader of release 0.4 or earlier answers a report.
 const UNKNOWN_REQUEST: &[u8] = b"-ERR wrong number of arguments";
+/// How a leader of release 0.5 answers `DATASET`.
+const UNKNOWN_QUERY: &[u8] = b"-ERR this node does not know that request to its registry";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Leader {
@@ -425,7 +427,7 @@ impl<W> Reporter<W> {
         if reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(NOT_LEADING.as_bytes())) {
             // The connection stays open, because the node may be a new leader that needs this server's subscriptions.
             self.questions.push_back(Question { repeat_us: now_us + REPEAT_US, ..question });
-        } else if question.request == Request::Dataset && reply.starts_with(b"-") {
+        } else if question.request == Request::Dataset && reply.starts_with(UNKNOWN_QUERY) {
             // A leader of release 0.5 tells only its keyspace.
             self.questions.push_back(Question { request: Request::Keyspace, ..question });
         } else if let Some(waiter) = question.waiter {

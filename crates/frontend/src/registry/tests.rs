@@ -269,10 +269,23 @@ fn leader_of_release_0_4_is_asked_once_and_answers_stay_local() {
 fn leader_of_release_0_5_is_asked_for_its_keyspace_in_place_of_the_dataset() {
     let mut stage = Stage::new(Role::Gateway);
     stage.ask(8, Request::Dataset);
-    stage.reply(&["+OK\r\n", "-ERR unknown\r\n"]);
+    stage.reply(&["+OK\r\n", "-ERR this node does not know that request to its registry\r\n"]);
     assert_eq!(request_of(&stage.batch.as_ref().unwrap().commands[1]), Request::Keyspace);
     stage.reply(&["+OK\r\n", "$0\r\n\r\n"]);
     assert_eq!(stage.answers, [(8, Outcome::Reply("$0\r\n\r\n".into()))]);
+}
+
+#[test]
+fn other_errors_answer_the_question_for_the_dataset_at_once() {
+    for error in
+        ["-BUSY Redis is busy running a script\r\n", "-LOADING Redis is loading\r\n", "-ERR other\r\n"]
+    {
+        let mut stage = Stage::new(Role::Gateway);
+        stage.ask(8, Request::Dataset);
+        stage.reply(&["+OK\r\n", error]);
+        assert_eq!(stage.answers, [(8, Outcome::Reply(error.into()))]);
+        assert!(stage.batch.is_none(), "{error}");
+    }
 }
 
 #[test]
