@@ -11,6 +11,7 @@ use crate::job::Restorer;
 use crate::leader::Leader;
 use crate::moment::{local, Cut, Found, Moment, Search};
 use crate::records::shown;
+use crate::too_old::TooOld;
 use crate::{given_dump, undo};
 use bytes::Bytes;
 use redisraft_backup::{BackupError, Catalog, Entries, Folder};
@@ -258,13 +259,36 @@ pub fn write(
         }
     }
     of_log(node, moment, spool, check)?.or_else(|miss| {
-        let past = catalog().and_then(|catalog| {
+        let catalog = catalog();
+        let past = catalog.as_ref().map_err(String::clone).and_then(|catalog| {
             let files = || catalog.folders.iter().flat_map(Folder::open_files);
-            of_catalog(node, &catalog, moment, &miss, spool, check)
+            of_catalog(node, catalog, moment, &miss, spool, check)
                 .inspect_err(|_| files().for_each(|file| node.bridge.suspect_backups.add(file)))
         });
-        past.map_err(|other| format!("{}; {other}{}", miss.reason, further_back(node, moment, miss.cut)))
+        past.map_err(|other| {
+            let further = further_back(node, moment, miss.cut);
+            // Backups that cannot be read may well have the moment.
+            let is_known = catalog.is_ok() || backups.is_empty();
+            if let Some(error) = too_old(moment, &miss, catalog.as_ref().ok()).filter(|_| is_known) {
+                return error.message(further.as_ref().map(|(_, address)| address.as_str()));
+            }
+            let advice = further
+                .map(|(index, address)| format!(". Ask {address}, which reaches back to entry {index}"));
+            format!("{}; {other}{}", miss.reason, advice.unwrap_or_default())
+        })
     })
+}
+
+/// `Some` if the moment is a time before the log and all backups. Backups with a gap or an unusable file keep their own
+/// error, because they may reach further back once they are mended.
+fn too_old(moment: &Moment, miss: &Miss, catalog: Option<&Catalog>) -> Option<TooOld> {
+    let Moment::Time(wanted) = *moment else { return None };
+    let Some(catalog) = catalog else { return TooOld::of(wanted, miss.earliest, None) };
+    let is_whole =
+        catalog.folders.iter().all(|folder| folder.unusable.is_empty() && folder.gaps().is_empty());
+    let is_before_all = catalog.backups().all(|backup| wanted <= backup.time);
+    let in_backups = catalog.spans().first().map(|span| span.from);
+    TooOld::of(wanted, miss.earliest, in_backups).filter(|_| is_whole && is_before_all)
 }
 
 /// The path of the backup with this name, or of the `latest`.
@@ -301,24 +325,19 @@ fn marking_suspect(node: &Restorer) -> impl Fn(BackupError) -> String + '_ {
     }
 }
 
-/// Names the member that reaches back furthest, if that is far enough. Where the moment's entry is unknown, it must reach
-/// further than this node.
-fn further_back(node: &Restorer, moment: &Moment, cut: Option<Cut>) -> String {
+/// The oldest entry and the address of the member that reaches back furthest, if that is far enough. Where the moment's
+/// entry is unknown, the member must reach further than this node.
+fn further_back(node: &Restorer, moment: &Moment, cut: Option<Cut>) -> Option<(u64, String)> {
     let status = node.bridge.status();
     let needed = match (moment, cut) {
         (Moment::Entry(index), _) => Some(*index),
         (Moment::Time(_), _) | (_, None) => reach(&status).unwrap_or(u64::MAX).checked_sub(1),
         (_, Some(cut)) => Some(cut.index - 1),
-    };
-    let Some(needed) = needed else { return String::new() };
+    }?;
     let others = status.members.iter().filter(|member| member.id != status.node_id && !member.failed);
-    let mut found: Vec<_> =
-        others.filter_map(|member| Some((Leader::reach_of(node, member)?, &member.addr))).collect();
-    found.retain(|(index, _)| *index <= needed);
-    found.sort();
-    let advice =
-        |(index, address): &(u64, &String)| format!(". Ask {address}, which reaches back to entry {index}");
-    found.first().map(advice).unwrap_or_default()
+    let found: Vec<_> =
+        others.filter_map(|member| Some((Leader::reach_of(node, member)?, member.addr.clone()))).collect();
+    found.into_iter().filter(|(index, _)| *index <= needed).min()
 }
 
 /// The log does not lead to the moment, though it may have the place.
@@ -326,6 +345,8 @@ struct Miss {
     cut: Option<Cut>,
     /// The entries after this one were searched.
     base: u64,
+    /// The first second that the log can restore, if that is known.
+    earliest: Option<i64>,
     reason: String,
 }
 
@@ -508,7 +529,13 @@ fn of_log(
     let Some((found, base)) = found.as_ref().and_then(|found| Some((found, begins(found)?))) else {
         let since = bases.last().and_then(Base::begun).or(search.earliest());
         let reason = not_covered(moment, &search, bases.last().map(|base| base.index), since);
-        return Ok(Err(Miss { cut: found.map(|found| found.cut), base: searched.first - 1, reason }));
+        let earliest = since.filter(|_| !bases.is_empty()).map(|second| second + 1);
+        return Ok(Err(Miss {
+            cut: found.map(|found| found.cut),
+            base: searched.first - 1,
+            earliest,
+            reason,
+        }));
     };
     base.write(spool)?;
     let Cut { index: cut, bytes } = found.cut;

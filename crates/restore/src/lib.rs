@@ -56,6 +56,7 @@ mod retries;
 pub mod stage;
 mod state;
 pub mod step;
+mod too_old;
 mod undo;
 
 pub use command::RestoreCommand;
