@@ -2,12 +2,11 @@
 //! module, and the tests play the same story with the current module. Both runs must send the same bytes, except for
 //! the parts that `forms.rs` masks.
 
-use super::forms::{assert_proofs, assert_tags, form, untagged};
+use super::forms::{assert_delimiters, assert_proofs, assert_tags, form, untagged};
 use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
-use super::since_0_5::CONVERSATIONS;
 use super::stored::SLOT;
 use super::tap::{address, peer_address, Call, Message};
-use super::{recordings, Release, RELEASES};
+use super::{recordings, since_0_5, since_0_6, Release, RELEASES};
 use cluster::{require, seconds, serial, wait_for, Server, Setup, PATIENCE};
 use redisraft_resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +27,7 @@ pub struct Story {
 }
 
 /// The kind of a call: the name of its command, and its subcommand or step.
-fn kind(call: &Call) -> String {
+pub fn kind(call: &Call) -> String {
     let words = untagged(&call.request);
     let step = match words[0] {
         b"RAFT.FORWARD" if words.len() == 1 => b"",
@@ -69,6 +68,18 @@ impl Story {
             "the story must keep a call of each kind"
         );
         story
+    }
+
+    /// Writes the conversations and the findings into a recording.
+    pub fn write(&self, to: &Path) {
+        self.conversations.iter().for_each(|(name, calls)| write(to, name, calls));
+        self.findings.iter().for_each(|(name, lines)| fs::write(to.join(name), lines).unwrap());
+    }
+
+    fn assert_findings(&self, recording: &Path) {
+        for (name, lines) in &self.findings {
+            assert_eq!(fs::read_to_string(recording.join(name)).unwrap(), *lines, "{name}");
+        }
     }
 
     /// The secret of group `a`, taken from the reply to the joiner's `INVITE`.
@@ -139,16 +150,20 @@ impl Story {
         self.keep("join", SOURCE, &[("INVITE", "ERR"), ("INVITE", "")]);
         // These replies describe the server and its machine, so they are replaced by nil.
         for call in &mut self.conversations.get_mut("join").unwrap()[1..questions.len()] {
-            call.reply = Message { bytes: b"$-1\r\n".into(), value: Reply::Nil };
+            call.reply = Message { bytes: b"$-1\r\n".into(), value: Reply::Nil, delimiter: None };
         }
+    }
+
+    /// A node asks for receipts only once it knows the protocol version of every member.
+    pub fn wait_for_links_of_joiner(&self) {
+        wait_for("the joiner's links", PATIENCE, || {
+            !self.nodes.order(JOINER, "RAFT.INFO").text().contains("state=disconnected")
+        });
     }
 
     fn forward(&mut self) {
         self.nodes.until(JOINER, "CONFIG GET raft.sentinel-name", "shop");
-        // A node asks for receipts only once it knows the protocol version of every member.
-        wait_for("the joiner's links", PATIENCE, || {
-            !self.nodes.order(JOINER, "RAFT.INFO").text().contains("state=disconnected")
-        });
+        self.wait_for_links_of_joiner();
         let mut client = self.nodes.server(JOINER).connect();
         let lines = "SET own:1 v; WATCH own:1; MULTI; APPEND own:1 w; EXEC; AUTH log log; GET own:1";
         lines.split(';').for_each(|line| assert!(!client.run(line).is_error(""), "{line}"));
@@ -208,14 +223,20 @@ impl Story {
     }
 }
 
-pub fn write(to: &Path, name: &str, calls: &[Call]) {
+fn write(to: &Path, name: &str, calls: &[Call]) {
     let (requests, replies): (Vec<_>, Vec<_>) =
         calls.iter().map(|call| (&call.request.bytes[..], &call.reply.bytes[..])).unzip();
     fs::write(to.join(format!("{name}-dialler")), requests.concat()).unwrap();
     fs::write(to.join(format!("{name}-acceptor")), replies.concat()).unwrap();
 }
 
-fn read(recording: &Path, name: &str) -> Vec<Call> {
+/// The names of the conversations in a recording.
+pub fn names(recording: &Path) -> Vec<String> {
+    let name_of = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix("-dialler")?.to_owned());
+    files(recording).iter().filter_map(name_of).collect()
+}
+
+pub fn read(recording: &Path, name: &str) -> Vec<Call> {
     let [requests, replies] = ["dialler", "acceptor"].map(|side| {
         let mut bytes = fs::read(recording.join(format!("{name}-{side}"))).unwrap();
         let messages = Message::take_all(&mut bytes);
@@ -245,14 +266,30 @@ fn calls_that_0_5_has_added_are_made_and_answered_as_recorded() {
     let _serial = serial(seconds(240) * RELEASES.len() as u32);
     for (recording, release) in recordings().filter(|(_, release)| *release >= Release::V0_5) {
         let story = Story::play_since_0_5(None, release);
-        for name in CONVERSATIONS {
+        for name in since_0_5::CONVERSATIONS {
             assert_same_forms(name, &read(&recording, name), &story.conversations[name], release);
         }
     }
 }
 
+#[test]
+fn calls_that_0_6_has_added_are_made_and_answered_as_recorded() {
+    let _serial = serial(seconds(240));
+    let (story, own) = (Story::play_since_0_6(None), tempfile::tempdir().unwrap());
+    // The story's own calls count as a recording too, which checks that the next release can be recorded.
+    story.write(own.path());
+    let released = recordings().filter(|(_, release)| *release >= Release::V0_6);
+    for (recording, release) in released.chain([(own.path().to_owned(), Release::NEWEST)]) {
+        for name in since_0_6::CONVERSATIONS {
+            assert_same_forms(name, &read(&recording, name), &story.conversations[name], release);
+        }
+        story.assert_findings(&recording);
+    }
+}
+
 fn assert_same_forms(name: &str, recorded: &[Call], own: &[Call], release: Release) {
     [recorded, own].into_iter().for_each(assert_tags);
+    [recorded, own].into_iter().for_each(assert_delimiters);
     for (number, (recorded, own)) in recorded.iter().zip(own).enumerate() {
         let (recorded, own) = (form(recorded, release), form(own, release));
         assert!(recorded == own, "call {number} of {name} differs\nrecorded: {recorded}\n   today: {own}");
@@ -266,9 +303,10 @@ fn assert_calls(recordings: Vec<(PathBuf, Release)>) {
         let story = Story::play(None, &recording, release);
         let secret = story.secret();
         assert_eq!(fs::read_to_string(recording.join("secret")).unwrap().trim(), super::forms::hex(&secret));
-        let name_of = |file: &PathBuf| Some(file.file_name()?.to_str()?.strip_suffix("-dialler")?.to_owned());
-        for name in
-            files(&recording).iter().filter_map(name_of).filter(|name| !CONVERSATIONS.contains(&&name[..]))
+        let of_later_stories = [&since_0_5::CONVERSATIONS[..], &since_0_6::CONVERSATIONS[..]].concat();
+        for name in names(&recording)
+            .into_iter()
+            .filter(|name| of_later_stories.iter().all(|it| *it != name.as_str()))
         {
             let (recorded, own) = (read(&recording, &name), &story.conversations[&name[..]]);
             assert_eq!(assert_proofs(&recorded, &secret), assert_proofs(own, &secret), "{name}");
@@ -277,8 +315,6 @@ fn assert_calls(recordings: Vec<(PathBuf, Release)>) {
             let release = if name == "gateway" { Release::V0_4 } else { release };
             assert_same_forms(&name, &recorded, own, release);
         }
-        for (name, lines) in &story.findings {
-            assert_eq!(fs::read_to_string(recording.join(name)).unwrap(), *lines, "{name}");
-        }
+        story.assert_findings(&recording);
     }
 }

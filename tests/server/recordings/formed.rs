@@ -48,10 +48,10 @@ pub fn record(story: &mut Story, to: &Path) {
     nodes.record_log(SOURCE, &to.join("raftlog"));
 }
 
-fn deployments() -> impl Iterator<Item = PathBuf> {
+fn deployments() -> impl Iterator<Item = (PathBuf, Release)> {
     recordings()
         .filter(|(_, release)| *release >= Release::V0_5)
-        .map(|(recording, _)| recording.join("formed"))
+        .map(|(recording, release)| (recording.join("formed"), release))
 }
 
 /// Checks that `RAFT.TAP` finds the replies to shared batches, and the keyspace notifications, in the recorded log.
@@ -75,7 +75,7 @@ fn assert_control_records(nodes: &Nodes, log: &str) {
 #[test]
 fn recorded_control_records_of_0_5_are_understood_and_its_restores_are_undone() {
     let _serial = serial(seconds(120) * RELEASES.len() as u32);
-    for formed in deployments() {
+    for (formed, release) in deployments() {
         let mut nodes = Nodes::new(None);
         nodes.place_log(SOURCE, &formed.join("raftlog"));
         nodes.start(SOURCE, "");
@@ -92,6 +92,10 @@ fn recorded_control_records_of_0_5_are_understood_and_its_restores_are_undone() 
             || ["kept", "restored", "{m}moved"].map(|key| nodes.order(SOURCE, &format!("GET {key}")).text());
         assert_eq!(values(), ["last", "before", "v"]);
         nodes.order(SOURCE, "SET restored today");
+        if release >= Release::V0_6 {
+            // Since 0.5.1, the id of a restore shows that it had `KEEP-LATER`.
+            nodes.until(SOURCE, &format!("RAFT.RESTORE {}", undo(&formed)), "add FORCE");
+        }
         nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &format!("{} KEEP-LATER", undo(&formed))));
         assert_eq!(values(), ["last", "today", "(nil)"]);
 
@@ -119,7 +123,7 @@ fn assert_noted_as_logged(backups: &Path, name: &str) {
 #[test]
 fn recorded_restore_point_becomes_a_new_deployment() {
     let _serial = serial(seconds(120) * RELEASES.len() as u32);
-    for formed in deployments() {
+    for (formed, _) in deployments() {
         let point = fs::read_to_string(formed.join("point")).unwrap();
         assert_noted_as_logged(&formed.join("backups"), point.trim());
         let (mut nodes, backups) = (Nodes::new(None), tempfile::tempdir().unwrap());

@@ -14,7 +14,7 @@ use redisraft_frontend::slots::Map;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};
 use redisraft_model::shared_config::UsersAndSettings;
 use redisraft_model::tap::{Question, TapResponse};
-use redisraft_net::Tag;
+use redisraft_net::{Delimiter, Endorsement, Tag};
 use redisraft_resp::Reply;
 use std::collections::BTreeSet;
 
@@ -35,14 +35,21 @@ pub fn untagged(request: &Message) -> Vec<&[u8]> {
 /// Returns the form of a call. `release` is the release of the recording that is being compared.
 pub fn form(call: &Call, release: Release) -> String {
     let (mut request, mut reply) = (call.request.value.clone(), call.reply.value.clone());
-    // Only three parts of a tag are the same in each run: the number of writes, the `+` that marks a shared batch, and
-    // the client's host.
+    // Only four parts of a tag are the same in each run: the number of writes, the `+` that marks a shared batch, the
+    // `!` before an endorser, and the client's host.
     let tag = tag(&call.request).map_or(String::new(), |tag| {
         elements(&mut request).remove(0);
         let tag = std::str::from_utf8(&tag[5..]).unwrap();
         let (tag, client) = tag.split_at(tag.find('@').unwrap_or(tag.len()));
+        let (tag, endorser) = tag
+            .split_once('!')
+            .map_or((tag, String::new()), |(tag, it)| (tag, format!("!{}", hide_dotted(it))));
         let (numbers, writes) = tag.rsplit_once('.').expect("a tag");
-        format!("raft:{}.{writes}{} ", hide_dotted(numbers), client.trim_end_matches(char::is_numeric))
+        format!(
+            "raft:{}.{writes}{endorser}{} ",
+            hide_dotted(numbers),
+            client.trim_end_matches(char::is_numeric)
+        )
     });
     hide_aside(&mut reply);
     match untagged(&call.request)[..] {
@@ -63,8 +70,12 @@ pub fn form(call: &Call, release: Release) -> String {
         [b"RAFT.NODE", b"STANDING"] => edit_lines(&mut reply, |line| {
             Some(if line.starts_with("process:") { "process:<name>" } else { line })
         }),
-        [b"RAFT.FORWARD", b"PIPELINE" | b"RECEIPTS" | b"BATCHES"] | [b"RAFT.RESTORING", b"HELLO"] => {
-            hide_hex(&mut reply)
+        [b"RAFT.FORWARD", b"PIPELINE" | b"RECEIPTS" | b"BATCHES" | b"DELIMITED" | b"ENDORSED"]
+        | [b"RAFT.RESTORING", b"HELLO"] => hide_hex(&mut reply),
+        [b"RAFT.FORWARD", b"ENDORSE"] if reply != Reply::Nil => {
+            let word = Endorsement::parse(bytes(&mut reply)).expect("an endorsement").encode();
+            assert_eq!(word, call.reply.text());
+            *bytes(&mut reply) = hide_dotted(&word).into();
         }
         [b"RAFT.FORWARD", b"raft registry", ref words @ ..] => {
             assert_eq!(Request::parse(words).expect("a request").encode(), call.request.bytes);
@@ -72,6 +83,17 @@ pub fn form(call: &Call, release: Release) -> String {
                 b"REPORT" => hide_sender(&mut request),
                 // Newer servers add fields at the end of the line.
                 b"KEYSPACE" => edit_lines(&mut reply, |line| line.split(",avg_ttl").next()),
+                b"DATASET" => edit_lines(&mut reply, |line| {
+                    let name = line.trim_end().split(':').next()?;
+                    ["# Memory", "used_memory", "maxmemory", "# Keyspace", "db0"]
+                        .contains(&name)
+                        .then_some(name)
+                }),
+                b"NAMED" => {
+                    hide_number(at(&mut request, 3));
+                    hide_client(at(&mut request, 4));
+                }
+                b"CLIENTS" => hide_client(&mut reply),
                 _ => {}
             }
         }
@@ -129,6 +151,21 @@ pub fn form(call: &Call, release: Release) -> String {
             hide_number(at(&mut reply, 0));
             list_effects(at(&mut reply, 1));
         }
+        // Mask the log indexes.
+        [b"RAFT.WATCH", _, _, ..] => {
+            hide_number(at(&mut request, 2));
+            hide_number(at(&mut reply, 0));
+            elements(at(&mut reply, 1)).iter_mut().for_each(|entry| hide_number(at(entry, 0)));
+        }
+        // Mask the time that is left. Also mask the address behind a note, because the next leader may be unknown.
+        [b"BLPOP", b"timed", seconds] => {
+            assert!(std::str::from_utf8(seconds).unwrap().parse::<f64>().is_ok_and(|it| it > 0.0));
+            *bytes(at(&mut request, 2)) = b"<seconds>".into();
+            if let Reply::Error(text) = at(&mut reply, 1) {
+                let address = text.split(' ').nth(2).expect("an address").to_owned();
+                *text = text.replacen(&address, "<address>", 1);
+            }
+        }
         [b"RAFT.USERS", _, _, b"PUSH", records] => {
             let mut again = Vec::new();
             UsersAndSettings::decode(records).expect("records of users").encode(&mut again);
@@ -162,7 +199,8 @@ pub fn form(call: &Call, release: Release) -> String {
     if matches!(call.request.words()[..], [b"RAFT.STEP", _, b"POINT", ..]) {
         hide_hex(at(&mut request, 1));
     }
-    format!("{tag}{} -> {}", show(&request), show(&reply))
+    let delimiter = if call.reply.delimiter.is_some() { " <delimiter>" } else { "" };
+    format!("{tag}{} -> {}{delimiter}", show(&request), show(&reply))
 }
 
 fn elements(array: &mut Reply) -> &mut Vec<Reply> {
@@ -212,7 +250,7 @@ pub fn hide_dotted(numbers: &str) -> String {
 /// the note that answers a `WATCH`.
 fn hide_aside(answer: &mut Reply) {
     match answer {
-        Reply::Array(both) if both.first().is_some_and(is_note) => hide_aside(&mut both[0]),
+        Reply::Array(both) if both.first().is_some_and(is_note) => both.iter_mut().for_each(hide_aside),
         Reply::Error(text) if ["NOTE ", "MOVED 0 ", "LATER "].iter().any(|it| text.starts_with(it)) => {
             let (head, nonce) = text.rsplit_once(' ').unwrap();
             let names_entry = head.strip_prefix("NOTE ").is_some_and(|word| word.parse::<u64>().is_ok());
@@ -237,6 +275,17 @@ fn hide_sender(report: &mut Reply) {
     let counts = elements(report).split_off(9);
     elements(report)
         .extend(counts.chunks(3).filter(|it| it[2] != Reply::Bulk(b"0".into())).flatten().cloned());
+}
+
+/// Reduces a line of `CLIENT LIST` to the fields that the module reads or adds. Only two of them keep their values.
+fn hide_client(line: &mut Reply) {
+    let text = String::from_utf8(bytes(line).clone()).expect("text");
+    let fields = text.split(' ').filter_map(|field| match field.split_once('=')?.0 {
+        "name" | "server" => Some(field),
+        name @ ("id" | "addr" | "flags") => Some(name),
+        _ => None,
+    });
+    *bytes(line) = Vec::from_iter(fields).join(" ").into();
 }
 
 /// Replaces the answer to `RAFT.TAP` by an array of its lines, without the parts that differ between runs.
@@ -338,6 +387,15 @@ pub fn assert_tags(calls: &[Call]) {
         names.iter().all(|name| name.origin == names[0].origin) && numbers.len() == names.len(),
         "{names:?}"
     );
+}
+
+/// Checks that the answer after each request for delimiters ends with the delimiter of that connection's nonce.
+pub fn assert_delimiters(calls: &[Call]) {
+    for (greeting, next) in calls.iter().zip(calls.iter().skip(1)) {
+        if let [b"RAFT.FORWARD", b"DELIMITED" | b"ENDORSED"] = greeting.request.words()[..] {
+            assert_eq!(next.reply.delimiter, Some(Delimiter::of(greeting.reply.text().as_bytes())));
+        }
+    }
 }
 
 /// Checks each proof of the secret in a conversation by recomputing the proof without the module's code. Returns the

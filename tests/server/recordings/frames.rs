@@ -21,6 +21,8 @@ const METADATA_SINCE_0_4: [&str; 6] =
 /// The keys of node metadata that 0.5 has added. The nodes of the story in `since_0_5.rs` report them.
 pub const METADATA_SINCE_0_5: [&str; 6] =
     ["notifications", "gateway", "timing", "backup_points", "backup_copy_time", "backup_copy_failure"];
+/// The keys that 0.5.1 and 0.6 have added. The nodes of the story in `since_0_6.rs` report them.
+const METADATA_SINCE_0_6: [&str; 3] = ["answers_each_ask", "gateway_near", "unanswered"];
 
 fn wait_sent(nodes: &Nodes, kinds: &[u8]) {
     for kind in kinds {
@@ -304,7 +306,11 @@ pub fn assert_complete(frames: &[u8], release: Release) {
         (0..=u8::MAX).filter(|kind| kinds::is_known_in(*kind, release.protocol())).collect();
     assert_eq!(claimed, recorded, "a new kind needs a new protocol version");
     let keys = keys_of_metadata(frames);
-    for (since, metadata) in [(Release::V0_4, METADATA_SINCE_0_4), (Release::V0_5, METADATA_SINCE_0_5)] {
+    for (since, metadata) in [
+        (Release::V0_4, &METADATA_SINCE_0_4[..]),
+        (Release::V0_5, &METADATA_SINCE_0_5[..]),
+        (Release::V0_6, &METADATA_SINCE_0_6[..]),
+    ] {
         assert!(release < since || metadata.iter().all(|key| keys.contains(*key)), "{keys:?}");
     }
 }

@@ -13,6 +13,7 @@ mod nodes;
 mod recorder;
 mod since_0_4;
 mod since_0_5;
+mod since_0_6;
 mod stored;
 mod tap;
 
@@ -28,17 +29,18 @@ enum Release {
     V0_3,
     V0_4,
     V0_5,
+    V0_6,
 }
 
 impl Release {
     /// The release that the recorder's stories cover.
-    const NEWEST: Release = Release::V0_5;
+    const NEWEST: Release = Release::V0_6;
 
     /// The release's version of the peer protocol.
     fn protocol(self) -> u32 {
         match self {
             Release::V0_3 => 3,
-            Release::V0_4 | Release::V0_5 => 4,
+            Release::V0_4 | Release::V0_5 | Release::V0_6 => 4,
         }
     }
 }

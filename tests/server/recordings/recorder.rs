@@ -1,7 +1,7 @@
 //! Records a release into `tests/fixtures/released/`. The README there has the command.
 
-use super::conversations::{self, Story};
-use super::nodes::{copy, files};
+use super::conversations::Story;
+use super::nodes::{copy, files, SOURCE};
 use super::{backups, formed, forms, frames, recording, stored, Release};
 use cluster::{seconds, serial};
 use redisraft_net::PROTOCOL_VERSION;
@@ -31,12 +31,12 @@ fn record() {
     let to = scratch.path();
     stored::record(module.clone(), to);
     let story = Story::play(Some(module.clone()), to, Release::NEWEST);
-    story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));
-    story.findings.iter().for_each(|(name, lines)| fs::write(to.join(name), lines).unwrap());
+    story.write(to);
     fs::write(to.join("secret"), forms::hex(&story.secret()) + "\n").unwrap();
     let mut all = story.nodes.tap.frames();
     drop(story);
     all.extend(record_since_0_5(module.clone(), to));
+    all.extend(record_since_0_6(module.clone(), to));
     all.extend(frames::record(module.clone()));
     let selected = select(all);
     frames::assert_complete(&selected, Release::NEWEST);
@@ -49,8 +49,18 @@ fn record() {
 /// Records the story of `since_0_5.rs`, and returns the frames that its nodes have sent.
 fn record_since_0_5(module: PathBuf, to: &Path) -> Vec<(u8, Vec<u8>)> {
     let mut story = Story::play_since_0_5(Some(module), Release::NEWEST);
-    story.conversations.iter().for_each(|(name, calls)| conversations::write(to, name, calls));
+    story.write(to);
     formed::record(&mut story, to);
+    story.nodes.tap.frames()
+}
+
+/// Records the story of `since_0_6.rs`, and returns the frames that its nodes have sent.
+fn record_since_0_6(module: PathBuf, to: &Path) -> Vec<(u8, Vec<u8>)> {
+    let story = Story::play_since_0_6(Some(module));
+    story.write(to);
+    // The tests leave this step out, because a leader reports a pause only after three seconds.
+    story.nodes.order(SOURCE, "CLIENT PAUSE 60000 WRITE");
+    frames::wait_reported(&story.nodes, &["unanswered"]);
     story.nodes.tap.frames()
 }
 

@@ -37,7 +37,8 @@ impl Story {
         self.lose_connections();
         self.recall();
         self.serve_gateway();
-        self.find_control_records();
+        let kinds = [" closed\n", " :43\r\n", "raft split ", "raft joined "];
+        self.find_control_records("remarks", &kinds);
     }
 
     /// Collects the digest of each value in `COMPARED`. All releases must compute the same digests, or nodes of
@@ -201,11 +202,10 @@ impl Story {
         });
     }
 
-    /// Collects the last control record of each kind in the leader's log. Only their text is kept, because the entry of
-    /// a split turn is too long for a recording.
-    fn find_control_records(&mut self) {
+    /// Collects, as the finding `file`, the last control record in the leader's log that contains each of `kinds`. Only
+    /// their text is kept, because the entry of a split turn is too long for a recording.
+    pub fn find_control_records(&mut self, file: &'static str, kinds: &[&str]) {
         let mut last = BTreeMap::new();
-        let kinds = [" closed\n", " :43\r\n", "raft split ", "raft joined "];
         wait_for("the remarks to be read", PATIENCE, || {
             let scan = Reader::open(&self.nodes.log(SOURCE)).unwrap().scan(&mut |read| {
                 let payload = read.record.payload;
@@ -222,6 +222,6 @@ impl Story {
             let name = control_record.split(' ').nth(3).expect("a name");
             format!("{}\n", control_record.replacen(name, &hide_dotted(name), 1).escape_default())
         };
-        self.findings.insert("remarks", last.into_values().map(line).collect());
+        self.findings.insert(file, last.into_values().map(line).collect());
     }
 }

@@ -4,14 +4,14 @@
 use super::conversations::{Story, JOINER};
 use super::nodes::{Nodes, GATEWAY, SOURCE, TARGET};
 use super::stored::{CLUSTER_ID, SLOT};
-use super::tap::address;
+use super::tap::{address, Service};
 use super::Release;
 use cluster::{encode, Connection};
 use std::fs;
 use std::path::PathBuf;
 
 const ARGUMENTS: &str = "share-config=yes follower-proxy=yes";
-/// The conversations of this story. All other conversations belong to the story in `conversations.rs`.
+/// The conversations of this story.
 pub const CONVERSATIONS: [&str; 8] =
     ["batches", "registry", "interest", "location", "keep-later", "form", "moved-slots", "points"];
 /// Matches a question of `RAFT.TAP` in which the gateway listens to everything (2), and confirms no login (0).
@@ -21,7 +21,7 @@ const LONG_POLL: &str = " 2 0 ";
 const BARRIER: &str = " 1 40000000 1 1 9 0";
 
 /// Sends these commands in one write, and returns their replies.
-fn pipeline<const COUNT: usize>(client: &mut Connection, lines: [&str; COUNT]) -> [String; COUNT] {
+pub fn pipeline<const COUNT: usize>(client: &mut Connection, lines: [&str; COUNT]) -> [String; COUNT] {
     client.send_raw(&lines.map(|line| encode(&Vec::from_iter(line.split(' ')))).concat()).unwrap();
     lines.map(|_| client.receive().unwrap().text())
 }
@@ -29,7 +29,7 @@ fn pipeline<const COUNT: usize>(client: &mut Connection, lines: [&str; COUNT]) -
 impl Story {
     pub fn play_since_0_5(module: Option<PathBuf>, release: Release) -> Story {
         let mut nodes = Nodes::new(module);
-        nodes.tap.allow_batches();
+        nodes.tap.allow(Service::Batches);
         nodes.start(SOURCE, ARGUMENTS);
         nodes.order(SOURCE, &format!("RAFT.CLUSTER INIT {CLUSTER_ID}"));
         nodes.calm(SOURCE);
@@ -46,7 +46,7 @@ impl Story {
         story
     }
 
-    fn log_in_at_gateway(&self) -> Connection {
+    pub fn log_in_at_gateway(&self) -> Connection {
         let mut client = self.nodes.server(GATEWAY).connect();
         assert!(client.run("AUTH peer secret").is_ok());
         client

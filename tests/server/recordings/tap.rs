@@ -5,10 +5,8 @@
 //! addresses are free again.
 //!
 //! The proxy can imitate a node of 0.3, by refusing receipts or by announcing protocol 3. The nodes then send what they
-//! would send to that release. Like a node of 0.4, the proxy refuses `RAFT.FORWARD BATCHES`, unless a story allows
-//! shared batches. No recording has delimiters, so the proxy then asks the leader for `BATCHES` in place of
-//! `DELIMITED`, as a node of 0.5 does, and adds the delimiters itself. No recording has an endorsement either, so
-//! the proxy refuses `ENDORSED` and `ENDORSE`, as a node of 0.5 does.
+//! would send to that release. The proxy also refuses the requests of `RAFT.FORWARD` beyond the [`Service`] that a
+//! story allows.
 
 use cluster::{encode, millis, wait_for, PATIENCE};
 use redisraft_net::Delimiter;
@@ -21,6 +19,33 @@ use std::thread::{self, JoinHandle};
 
 const NODES: u8 = 8;
 const UNKNOWN_SERVICE: &[u8] = b"-ERR wrong number of arguments for 'raft.forward' command\r\n";
+/// How long a [distant](Tap::make_distant) node takes to answer `RAFT.FORWARD ENDORSE`.
+const DISTANCE_MS: u64 = 100;
+
+/// The last service of `RAFT.FORWARD` that the proxy lets through.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Service {
+    /// As in release 0.4.
+    #[default]
+    Receipts,
+    /// As in release 0.5.0. Later nodes share no batch without delimiters. So the proxy asks the leader for `BATCHES`
+    /// in place of `DELIMITED`, and adds the delimiters itself. They are not recorded.
+    Batches,
+    /// As in release 0.5.1.
+    Delimited,
+    /// As in release 0.6. This includes the request `ENDORSE`.
+    Endorsed,
+}
+
+impl Service {
+    fn refuses(self, request: &str) -> bool {
+        match request {
+            "RAFT.FORWARD BATCHES" | "RAFT.FORWARD DELIMITED" => self < Service::Batches,
+            "RAFT.FORWARD ENDORSED" | "RAFT.FORWARD ENDORSE" => self < Service::Endorsed,
+            _ => false,
+        }
+    }
+}
 
 /// Where clients and other groups reach a node.
 pub fn address(node: u8) -> SocketAddr {
@@ -34,18 +59,29 @@ pub fn peer_address(node: u8) -> SocketAddr {
 /// A request, a reply or a frame.
 #[derive(Clone)]
 pub struct Message {
+    /// The bytes on the wire, with the delimiter.
     pub bytes: Vec<u8>,
     pub value: Reply,
+    pub delimiter: Option<Delimiter>,
 }
 
 impl Message {
+    /// Removes the first message from `bytes`, with its delimiter if one follows. With `needs_delimiter`, a message is
+    /// complete only once its delimiter has arrived.
+    fn take(bytes: &mut Vec<u8>, needs_delimiter: bool) -> Option<Message> {
+        let (value, length) = parse_long_reply(bytes).ok()??;
+        let rest = &bytes[length..];
+        let delimiter = rest.get(1..).map(Delimiter::of).filter(|it| rest.starts_with(it.bytes()));
+        if needs_delimiter && delimiter.is_none() {
+            return None;
+        }
+        let end = length + delimiter.map_or(0, |it| it.bytes().len());
+        Some(Message { bytes: bytes.drain(..end).collect(), value, delimiter })
+    }
+
     /// Removes all complete messages from the start of `bytes`, and returns them.
     pub fn take_all(bytes: &mut Vec<u8>) -> Vec<Message> {
-        let mut messages = Vec::new();
-        while let Ok(Some((value, length))) = parse_long_reply(bytes) {
-            messages.push(Message { bytes: bytes.drain(..length).collect(), value });
-        }
-        messages
+        std::iter::from_fn(|| Message::take(bytes, false)).collect()
     }
 
     /// Joins each `-NOTE` of a leader and the following reply into an array, so that each request has one answer.
@@ -56,6 +92,7 @@ impl Message {
                 true => answers.next().map(|reply| Message {
                     bytes: [answer.bytes, reply.bytes].concat(),
                     value: Reply::Array(vec![answer.value, reply.value]),
+                    delimiter: reply.delimiter.filter(|it| answer.delimiter == Some(*it)),
                 }),
                 false => Some(answer),
             });
@@ -116,7 +153,9 @@ struct State {
     /// Whether to drop the next request with `held_text` and close its connection, instead of holding the request.
     cuts: bool,
     refuses_receipts: bool,
-    allows_batches: bool,
+    /// For new connections.
+    service: Service,
+    distant: Option<SocketAddr>,
     /// New links to this address agree on protocol 3.
     of_protocol_3: Option<SocketAddr>,
     is_stopped: bool,
@@ -156,35 +195,39 @@ impl Shared {
         let number = state.connections.len();
         state.connections.push(Connection { to, requests: Vec::new(), replies: Vec::new(), forgotten: 0 });
         let (refuses_receipts, is_of_protocol_3) = (state.refuses_receipts, state.of_protocol_3 == Some(to));
-        let refuses_batches = !state.allows_batches;
+        let (service, is_distant) = (state.service, state.distant == Some(to));
         drop(state);
         let names_version = |message: &Message, word| is_of_protocol_3 && message.text().starts_with(word);
-        let (has_translated, delimiter) = (OnceLock::new(), OnceLock::new());
+        let (has_asked_for_delimiters, delimiter) = (OnceLock::new(), OnceLock::new());
+        let translates = service == Service::Batches;
         thread::scope(|scope| {
             scope.spawn(|| {
-                pump(&acceptor, &dialler, |reply| {
+                let needs_delimiter = || !translates && delimiter.get().is_some();
+                pump(&acceptor, &dialler, needs_delimiter, |reply| {
                     self.lock().connections[number].replies.push(reply.clone());
                     let bytes = if names_version(reply, "PONG ") { b"+PONG 3\r\n" } else { &reply.bytes[..] };
-                    let end = delimiter.get().map_or(&[][..], Delimiter::bytes);
-                    if let (Some(()), Reply::Bulk(nonce)) = (has_translated.get(), &reply.value) {
+                    let end = delimiter.get().filter(|_| translates).map_or(&[][..], Delimiter::bytes);
+                    if let (Some(()), Reply::Bulk(nonce)) = (has_asked_for_delimiters.get(), &reply.value) {
                         delimiter.get_or_init(|| Delimiter::of(nonce));
                     }
                     (&dialler).write_all(&[bytes, end].concat()).is_ok()
                 })
             });
-            pump(&dialler, &acceptor, |request| {
+            let needs_delimiter = || false;
+            pump(&dialler, &acceptor, needs_delimiter, |request| {
                 let text = request.text();
-                if matches!(&text[..], "RAFT.FORWARD ENDORSED" | "RAFT.FORWARD ENDORSE")
-                    || refuses_batches
-                        && matches!(&text[..], "RAFT.FORWARD BATCHES" | "RAFT.FORWARD DELIMITED")
-                    || refuses_receipts && text == "RAFT.FORWARD RECEIPTS"
-                {
+                if service.refuses(&text) || refuses_receipts && text == "RAFT.FORWARD RECEIPTS" {
                     return (&dialler).write_all(UNKNOWN_SERVICE).is_ok();
                 }
-                let translated = (text == "RAFT.FORWARD DELIMITED").then(|| {
-                    has_translated.get_or_init(|| ());
-                    Message::take_all(&mut encode(&["RAFT.FORWARD", "BATCHES"])).remove(0)
-                });
+                match &text[..] {
+                    "RAFT.FORWARD DELIMITED" | "RAFT.FORWARD ENDORSED" => {
+                        has_asked_for_delimiters.get_or_init(|| ());
+                    }
+                    "RAFT.FORWARD ENDORSE" if is_distant => thread::sleep(millis(DISTANCE_MS)),
+                    _ => {}
+                }
+                let translated = (translates && text == "RAFT.FORWARD DELIMITED")
+                    .then(|| Message::take_all(&mut encode(&["RAFT.FORWARD", "BATCHES"])).remove(0));
                 let request = translated.as_ref().unwrap_or(request);
                 self.lock().connections[number].requests.push(request.clone());
                 if names_version(request, "PING ") {
@@ -197,12 +240,17 @@ impl Shared {
 }
 
 /// Reads messages until `from` ends or `pass_on` fails, and then closes both sides.
-fn pump(mut from: &TcpStream, to: &TcpStream, pass_on: impl Fn(&Message) -> bool) {
+fn pump(
+    mut from: &TcpStream,
+    to: &TcpStream,
+    needs_delimiter: impl Fn() -> bool,
+    pass_on: impl Fn(&Message) -> bool,
+) {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 1 << 14]);
     let _ = to.set_nodelay(true);
     while let Ok(length @ 1..) = from.read(&mut chunk) {
         bytes.extend(&chunk[..length]);
-        if !Message::take_all(&mut bytes).iter().all(&pass_on) {
+        if !std::iter::from_fn(|| Message::take(&mut bytes, needs_delimiter())).all(|it| pass_on(&it)) {
             break;
         }
     }
@@ -254,8 +302,13 @@ impl Tap {
         self.shared.lock().refuses_receipts = true;
     }
 
-    pub fn allow_batches(&self) {
-        self.shared.lock().allows_batches = true;
+    pub fn allow(&self, service: Service) {
+        self.shared.lock().service = service;
+    }
+
+    /// Delays `RAFT.FORWARD ENDORSE` on new connections to `address`. A gateway times the members with that request.
+    pub fn make_distant(&self, address: SocketAddr) {
+        self.shared.lock().distant = Some(address);
     }
 
     /// Hides all calls made so far from later searches for calls.
