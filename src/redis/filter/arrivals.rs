@@ -7,7 +7,7 @@
 use crate::redis::clients::{forwarding, Serving};
 use crate::redis::sys::api::{self, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
-use crate::redis::sys::output;
+use crate::redis::sys::output::{self, Client};
 use redisraft_frontend::forwarding::{is_wrapped, Arrival};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -25,16 +25,17 @@ pub struct Arrivals {
 
 impl Arrivals {
     /// To be called before any word of the command is changed.
-    #[inline]
-    pub fn begin(&self, state: &'static Serving, command: &Filtered) {
+    #[inline(always)]
+    pub fn begin(&self, state: &'static Serving, command: &Filtered, client: Option<Client>) {
         let nodes = &state.forwarding.nodes;
-        let Some(client) = (!nodes.is_empty()).then(|| command.sender()).flatten() else { return };
+        let Some(client) = client.filter(|_| !nodes.is_empty()) else { return };
         let (id, is_nested) = (client.id(), output::is_yielding());
         if !is_nested {
             nodes.check_effects(&mut forwarding::host(state));
         }
         let arrival = || {
-            let name = self.names.borrow_mut().remove(&id);
+            let mut names = self.names.borrow_mut();
+            let name = if names.is_empty() { None } else { names.remove(&id) };
             let mut words = (0..=MAX_WRAPPERS).map_while(|at| command.get(at));
             let is_repeated = name.is_some_and(|name| words.any(|word| word.is_same_object(&name)));
             Arrival { is_repeated, is_nested }

@@ -123,7 +123,9 @@ pub fn run(filter: &Filter, command: &mut Filtered) {
     if filter.is_feed_token(name) {
         return pass_from_feed(filter, command);
     }
-    filter.arrivals.begin(state, command);
+    // `None` for a script or a module, and where the server does not show it.
+    let client = command.sender();
+    filter.arrivals.begin(state, command, client);
     if is_tag(name) {
         take_tag(state, command);
         name = command.word(0).unwrap_or_default(); // fetched only here, as each word costs two calls of the server
@@ -136,7 +138,7 @@ pub fn run(filter: &Filter, command: &mut Filtered) {
     if let Some(exception) = screen(state, command, name, count) {
         return divert(filter, command, exception);
     }
-    let (known, client) = classify(state, command, name, count);
+    let known = classify(state, command, name, count);
     if state.forwarding.continues_burst(&known, || client.map(Client::id)) {
         return forward_in_burst(filter, command);
     }

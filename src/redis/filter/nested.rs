@@ -62,7 +62,7 @@ fn is_inside(state: &Serving, command: &Filtered, was_seen: bool) -> bool {
 
 /// Decides on a client's command that [`run`](super::run) does not see, because another yields inside the module.
 fn run_while_busy(filter: &Filter, command: &mut Filtered, client: Client) {
-    filter.arrivals.begin(filter.serving, command);
+    filter.arrivals.begin(filter.serving, command, Some(client));
     if command.word(0).is_some_and(is_tag) {
         take_tag(filter.serving, command);
     }

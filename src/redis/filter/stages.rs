@@ -120,17 +120,11 @@ pub fn divert(filter: &Filter, command: &mut Filtered, exception: Exception) {
     }
 }
 
-/// Begins the transaction of a lone `MULTI` that the command follows, and looks the command up. The client is `None` for
-/// a script or a module, and where the server does not show it.
+/// Begins the transaction of a lone `MULTI` that the command follows, and looks the command up.
 #[inline(always)]
-pub fn classify<'c>(
-    state: &Serving,
-    command: &Filtered<'c>,
-    name: &[u8],
-    count: usize,
-) -> (Known, Option<Client<'c>>) {
+pub fn classify(state: &Serving, command: &Filtered, name: &[u8], count: usize) -> Known {
     lone_multi::goes_on(&state.clients, || command.sender_id(), name);
-    (state.table.borrow().look_up(name, || command.word(1), count), command.sender())
+    state.table.borrow().look_up(name, || command.word(1), count)
 }
 
 #[inline(always)]

@@ -79,8 +79,7 @@ impl Framing {
             Framing::Delimited { delimiter, searched } => {
                 let size = delimiter.0.len();
                 while *searched + size <= output.len() {
-                    let mut starts = &output[*searched..=output.len() - size];
-                    *searched += starts.skip_until(FIRST_BYTE).expect("a slice can be read");
+                    *searched += length_through_first_byte(&output[*searched..=output.len() - size]);
                     if output[*searched - 1..].starts_with(&delimiter.0) {
                         let length = std::mem::take(searched) - 1;
                         return Ok(Some(Bounds { length, next: length + size }));
@@ -89,6 +88,16 @@ impl Framing {
                 Ok(None)
             }
         }
+    }
+}
+
+/// The number of bytes up to and including the first [`FIRST_BYTE`], or of all bytes. Most answers are so short that a
+/// plain loop ends before a search by words has begun.
+fn length_through_first_byte(mut bytes: &[u8]) -> usize {
+    const SHORT_BYTES: usize = 8;
+    match bytes.iter().take(SHORT_BYTES).position(|byte| *byte == FIRST_BYTE) {
+        Some(at) => at + 1,
+        None => bytes.skip_until(FIRST_BYTE).expect("a slice can be read"),
     }
 }
 

@@ -264,6 +264,7 @@ impl Nodes {
 
     /// Reserves room in the receipts for the earlier replies of a batch, which a write must log. Returns whether there
     /// is room.
+    #[inline]
     fn reserve_receipt<H: Handles>(&self, host: &mut impl Host<H>, connection: &mut Connection) -> bool {
         let Some(issuer) = &connection.issuer else { return true };
         let bytes = issuer.replied_bytes(host);

@@ -92,6 +92,7 @@ impl Issuer {
 
     /// Counts a command that is about to run. `offset` is the end of the replication stream, or `None` if the command
     /// cannot write.
+    #[inline]
     pub fn count<'w>(
         &mut self,
         (name, word): (&[u8], impl Fn(usize) -> Option<&'w [u8]>),
@@ -117,6 +118,7 @@ impl Issuer {
     }
 
     /// The bytes of the replies so far, which another write would bring into the log. Inexact above `LONG_BATCH_BYTES`.
+    #[inline]
     pub fn replied_bytes<H: Handles>(&self, host: &mut impl Host<H>) -> usize {
         let Some(copied) = self.copied.as_ref().filter(|_| self.seen > 0) else { return 0 };
         let mut written = copied.get();
