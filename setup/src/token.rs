@@ -255,6 +255,9 @@ mod tests {
     #[test]
     fn the_fields_of_version_1_stay_in_their_places() {
         let text = seal(GATEWAY_PREFIX, &[b"1", b"shop", b"a:6379", b"g", b"one", b"app", b"two", b"der"]);
+        let kept = "raft-gateway-KjgNCiQxDQoxDQokNA0Kc2hvcA0KJDYNCmE6NjM3OQ0KJDENCmcNCiQzD\
+                    QpvbmUNCiQzDQphcHANCiQzDQp0d28NCiQzDQpkZXINCsECny0";
+        assert_eq!(text, kept);
         let token = GatewayToken {
             name: "shop".into(),
             seeds: Address::parse_list("a").unwrap(),
