@@ -63,7 +63,7 @@ spec:
                 matchLabels: {app: redis-raft}
       containers:
         - name: redis
-          image: redis-raft:0.5.1
+          image: redis-raft:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
@@ -137,7 +137,7 @@ spec:
                 matchLabels: {app: redis-raft}
       containers:
         - name: redis
-          image: redis-raft:0.5.1
+          image: redis-raft:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -3,7 +3,7 @@
 name: redis-raft
 
 x-node: &node
-  image: ${REDIS_RAFT_IMAGE:-redis-raft:0.5.1}
+  image: ${REDIS_RAFT_IMAGE:-redis-raft:0.6.0}
   restart: unless-stopped
   environment:
     REDISCLI_AUTH: ${REDIS_PASSWORD:?choose a password for the cluster}

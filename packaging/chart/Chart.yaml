@@ -2,8 +2,8 @@ apiVersion: v2
 name: redis-raft
 description: Redis or Valkey that keeps every answered write, by Raft
 type: application
-version: 0.5.1
-appVersion: 0.5.1
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.28.0-0"
 keywords: [redis, valkey, raft, database]
 annotations:
