@@ -281,6 +281,27 @@ fn a_member_is_unhealthy_while_its_seed_is_in_a_second_cluster() {
     wait_for("a healthy cluster", PATIENCE, || servers.iter().all(|server| verdict(server) == "healthy"));
 }
 
+#[test]
+fn only_the_founder_sends_its_password_in_the_clear_to_a_missing_seed() {
+    let _serial = serial(seconds(180));
+    let missing = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    missing.set_nonblocking(true).unwrap();
+    let calls = || std::iter::from_fn(|| missing.accept().ok()).count();
+    let setup = Setup::with_module();
+    let seeds = format!("seeds={},{}", setup.module_value("addr"), missing.local_addr().unwrap());
+    let arguments = [&seeds, "cluster-password=secret", "connection-timeout=300"];
+    let mut server = Server::start(arguments.into_iter().fold(setup, Setup::module_argument));
+    assert!(init(&server, "").starts_with("OK"));
+    for _ in 0..3 {
+        wait_for("a call of the founder", PATIENCE, || calls() > 0);
+    }
+    server.kill();
+    calls();
+    server.restart();
+    wait_health(&server, "ready");
+    assert!(!holds_within(seconds(3), || calls() > 0));
+}
+
 /// `ROUNDS` clusters, from seed `FIRST` on.
 #[test]
 fn five_nodes_form_one_cluster_amid_kills_and_partitions() {

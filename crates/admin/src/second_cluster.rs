@@ -3,11 +3,16 @@
 //! `RAFT.CLUSTER INIT` asks the seeds first ([`check_init`]). A seed that gives no answer does not hold it up, because
 //! the first node of a cluster may start long before the others. So a member whose cluster lacks some of its seeds goes
 //! on asking those ([`Watch`]).
+//!
+//! A question needs a login, and the address of a former member may belong to any host by now. So a seed that this
+//! process has seen as a member is not asked. A restarted process cannot tell which seeds were members, and so asks none
+//! if the password would travel in the clear.
 
 use crate::bootstrap::{Answers, SeedStage, Standing};
 use redisraft_model::cluster::address;
 use redisraft_model::settings::Settings;
 use redisraft_model::status::{State, Status};
+use std::collections::BTreeSet;
 
 /// The pause between two surveys of a member doubles from the first of these to the second.
 const FIRST_PAUSE_US: u64 = 1_000_000;
@@ -42,6 +47,10 @@ pub fn check_init(own: &Standing, answers: &Answers) -> Result<(), String> {
 /// A member's search for a seed that is in another cluster of the same name, or likewise without a name.
 #[derive(Default)]
 pub struct Watch {
+    /// This process has been sent an `INIT`, for which it has logged in at all seeds.
+    has_asked_all: bool,
+    /// The seeds that have been members while this process ran.
+    joined: BTreeSet<String>,
     /// The seeds that the rest is about.
     missing: Vec<String>,
     due_us: u64,
@@ -50,9 +59,14 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// To be called when an `INIT` asks the seeds.
+    pub fn note_init(&mut self) {
+        self.has_asked_all = true;
+    }
+
     /// Returns the seeds to ask now, if any. Their answers go to [`Watch::surveyed`].
     pub fn look(&mut self, settings: &Settings, status: &Status, now_us: u64) -> Option<Vec<String>> {
-        let missing = missing_seeds(settings, status);
+        let missing = self.missing_seeds(settings, status);
         if missing != self.missing {
             (self.missing, self.due_us, self.pause_us) = (missing, now_us + FIRST_PAUSE_US, FIRST_PAUSE_US);
         }
@@ -88,6 +102,24 @@ impl Watch {
         self.finding.clone().map_or(Ok(()), Err)
     }
 
+    /// The seeds to ask. A cluster with as many members as seeds lacks none: its seeds are other names of the members,
+    /// or the addresses of replaced ones.
+    fn missing_seeds(&mut self, settings: &Settings, status: &Status) -> Vec<String> {
+        if settings.gateway || !matches!(status.state, State::Loading | State::Up) {
+            return Vec::new();
+        }
+        let mut seeds = address::list(&settings.seeds);
+        let is_complete = status.members.len() >= seeds.len();
+        let has_joined =
+            |seed: &&String| is_complete || status.members.iter().any(|member| member.addr == **seed);
+        self.joined.extend(seeds.iter().filter(has_joined).cloned());
+        let has_password =
+            !settings.cluster_password.is_empty() || !settings.cluster_password_file.is_empty();
+        let may_ask = self.has_asked_all || settings.tls_enabled || !has_password;
+        seeds.retain(|seed| may_ask && !self.joined.contains(seed));
+        seeds
+    }
+
     fn note(&mut self, finding: Option<String>) {
         match (&finding, &self.finding) {
             (Some(line), former) if former.as_ref() != Some(line) => log::error!("{line}"),
@@ -96,18 +128,6 @@ impl Watch {
         }
         self.finding = finding;
     }
-}
-
-/// The seeds that are no members. A cluster with as many members as seeds lacks none: its seeds are other names of the
-/// members, or the addresses of replaced ones, which must not be sent the cluster's password for ever.
-fn missing_seeds(settings: &Settings, status: &Status) -> Vec<String> {
-    if settings.gateway || !matches!(status.state, State::Loading | State::Up) {
-        return Vec::new();
-    }
-    let mut seeds = address::list(&settings.seeds);
-    let is_incomplete = status.members.len() < seeds.len();
-    seeds.retain(|seed| is_incomplete && status.members.iter().all(|member| member.addr != *seed));
-    seeds
 }
 
 #[cfg(test)]
@@ -175,6 +195,35 @@ mod tests {
         assert_eq!(asked_at(status(&["a:1"])), [1, 2, 4, 8, 16, 32, 62, 92]);
         assert_eq!(asked_at(status(&["a:1", "c:1"])), [0; 0]);
         assert_eq!(asked_at(Status { state: State::Removed, ..status(&["a:1"]) }), [0; 0]);
+    }
+
+    /// Whether the member of a cluster of one asks the other seed within a few seconds.
+    fn asks(watch: &mut Watch, settings: &Settings) -> bool {
+        (0..5).any(|second| watch.look(settings, &status(&["a:1"]), second * 1_000_000).is_some())
+    }
+
+    #[test]
+    fn a_seed_that_was_a_member_is_not_asked() {
+        for former in [["a:1", "b:1"], ["a:1", "other-name-of-b:1"]] {
+            let mut watch = Watch::default();
+            watch.note_init();
+            watch.look(&settings(""), &status(&former), 0);
+            assert!(!asks(&mut watch, &settings("")), "{former:?}");
+        }
+    }
+
+    #[test]
+    fn a_restarted_member_sends_no_password_in_the_clear() {
+        for clear in [
+            Settings { cluster_password: "secret".into(), ..settings("") },
+            Settings { cluster_password_file: "/file".into(), ..settings("") },
+        ] {
+            let mut watch = Watch::default();
+            assert!(!asks(&mut watch, &clear));
+            assert!(asks(&mut Watch::default(), &Settings { tls_enabled: true, ..clear.clone() }));
+            watch.note_init();
+            assert!(asks(&mut watch, &clear));
+        }
     }
 
     #[test]

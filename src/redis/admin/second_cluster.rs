@@ -29,6 +29,7 @@ impl SecondCluster {
         ctx: &Ctx,
         state: &'static Admin,
     ) -> impl FnOnce() -> Result<(), String> + Send + 'static {
+        self.watch.borrow_mut().note_init();
         let (own, own_address) = (state.seeds.standing(ctx, state), self.own_address.clone());
         let (mut others, ask) = (address::list(&module_settings::current().seeds), survey(ctx));
         move || {
