@@ -1,25 +1,22 @@
 //! A write buffer for direct I/O. It is block-aligned and is written in whole blocks.
 
+use super::huge_page::{HugePage, HUGE_PAGE_BYTES};
 use crate::log::disk::BLOCK_BYTES;
 use crate::log::limits::LOG_WRITE_BUFFER_BYTES;
 
-const _: () = assert!(LOG_WRITE_BUFFER_BYTES.is_multiple_of(BLOCK_BYTES));
+const _: () =
+    assert!(LOG_WRITE_BUFFER_BYTES.is_multiple_of(BLOCK_BYTES) && LOG_WRITE_BUFFER_BYTES <= HUGE_PAGE_BYTES);
 
 /// The bytes of a segment from some block on that are to be written next.
 pub struct Buffer {
-    memory: Vec<u8>,
-    /// Where the first aligned byte is.
-    start: usize,
+    memory: HugePage,
     length: usize,
 }
 
 impl Buffer {
     /// Creates an empty buffer of `LOG_WRITE_BUFFER_BYTES`.
     pub fn new() -> Buffer {
-        let memory = vec![0; LOG_WRITE_BUFFER_BYTES + BLOCK_BYTES];
-        let start = memory.as_ptr().align_offset(BLOCK_BYTES);
-        assert!(start < BLOCK_BYTES, "bytes can be aligned to a block");
-        Buffer { memory, start, length: 0 }
+        Buffer { memory: HugePage::new(), length: 0 }
     }
 
     pub fn len(&self) -> usize {
@@ -38,7 +35,7 @@ impl Buffer {
     /// Returns the next `length` bytes for the caller to overwrite. Panics if there is no room for them.
     pub fn append(&mut self, length: usize) -> &mut [u8] {
         assert!(length <= self.room(), "{length} bytes into a buffer with room for {}", self.room());
-        let at = self.start + self.length;
+        let at = self.length;
         self.length += length;
         &mut self.memory[at..at + length]
     }
@@ -49,29 +46,26 @@ impl Buffer {
             return;
         }
         let length = bytes.len().min(self.length - at);
-        let at = self.start + at;
         self.memory[at..at + length].copy_from_slice(&bytes[..length]);
     }
 
     /// The contents, padded with zeros to a whole block.
     pub fn padded(&mut self) -> &[u8] {
-        let (start, end) = (self.start, self.start + self.length);
-        let padded_end = start + self.length.next_multiple_of(BLOCK_BYTES);
-        self.memory[end..padded_end].fill(0);
-        &self.memory[start..padded_end]
+        let padded_end = self.length.next_multiple_of(BLOCK_BYTES);
+        self.memory[self.length..padded_end].fill(0);
+        &self.memory[..padded_end]
     }
 
     /// The blocks that are full.
     pub fn whole_blocks(&self) -> &[u8] {
-        &self.memory[self.start..self.start + self.length - self.length % BLOCK_BYTES]
+        &self.memory[..self.length - self.length % BLOCK_BYTES]
     }
 
     /// Drops the full blocks after they were written, and returns their length. The last partial block stays.
     pub fn keep_partial_block(&mut self) -> usize {
         let kept = self.length % BLOCK_BYTES;
         let whole = self.length - kept;
-        let from = self.start + whole;
-        self.memory.copy_within(from..from + kept, self.start);
+        self.memory.copy_within(whole..self.length, 0);
         self.length = kept;
         whole
     }

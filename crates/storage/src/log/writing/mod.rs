@@ -9,6 +9,7 @@ mod buffer;
 pub mod erasure;
 pub mod full_disk;
 pub mod helper;
+mod huge_page;
 pub mod pool;
 pub mod prepare;
 pub mod queue;

@@ -11,10 +11,11 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
+use super::huge_page::HugePage;
 use crate::limits::DISK_CHUNK_BYTES;
-use crate::log::disk::{FileHandle, BLOCK_BYTES};
+use crate::log::disk::FileHandle;
 use crate::log::error::LogError;
 
 /// A batch of this size earns no zeros, as they would cost the disk more time than they save.
@@ -25,8 +26,9 @@ const FULL_AT_PERCENT: u64 = 75;
 /// Writes zeros to a range of whole blocks, until `stop` is set. Returns the number of bytes written. Each chunk is
 /// synced, because an append waits for all earlier writes to the disk.
 pub fn write(file: &FileHandle, path: &Path, range: Range<u64>, stop: &AtomicBool) -> Result<u64, LogError> {
-    let memory = vec![0; DISK_CHUNK_BYTES.min(range.end - range.start) as usize + BLOCK_BYTES];
-    let zeros = &memory[memory.as_ptr().align_offset(BLOCK_BYTES)..];
+    // It is never written, so it takes no memory: the kernel maps its own page of zeros.
+    static ZEROS: LazyLock<HugePage> = LazyLock::new(HugePage::new);
+    let zeros = &ZEROS[..DISK_CHUNK_BYTES as usize];
     let mut offset = range.start;
     while offset < range.end && !stop.load(Relaxed) {
         let length = DISK_CHUNK_BYTES.min(range.end - offset);
@@ -104,7 +106,7 @@ impl Drop for Filling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::disk::DiskFile;
+    use crate::log::disk::{DiskFile, BLOCK_BYTES};
     use std::io;
     use std::sync::mpsc::{channel, Sender};
     use std::time::Duration;

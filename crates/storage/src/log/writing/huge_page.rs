@@ -1,0 +1,70 @@
+//! Memory for direct writes that lies in one huge page, if the kernel grants that.
+//!
+//! A direct write hands the disk each contiguous piece of its memory. A megabyte in ordinary pages is 256 pieces, and a
+//! virtual disk can take twice as long for these as for one. Without a huge page, the memory works all the same.
+
+use std::ops::{Deref, DerefMut};
+
+use memmap2::{Advice, MmapMut};
+
+/// The size of a huge page on x86-64, and on arm64 with pages of 4 KiB.
+pub const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// [`HUGE_PAGE_BYTES`] of zeros, which are aligned to that size. A forked child does not have them.
+pub struct HugePage {
+    mapping: MmapMut,
+    start: usize,
+}
+
+impl HugePage {
+    pub fn new() -> HugePage {
+        // The kernel provides no memory for the part that only serves the alignment.
+        let mapping =
+            MmapMut::map_anon(2 * HUGE_PAGE_BYTES).expect("the process has address space for a buffer");
+        let start = mapping.as_ptr().align_offset(HUGE_PAGE_BYTES);
+        assert!(start < HUGE_PAGE_BYTES, "bytes can be aligned");
+        // Only speed depends on these. After a fork for a snapshot, the next write would split a shared huge page.
+        let _ = mapping.advise(Advice::DontFork);
+        let _ = mapping.advise_range(Advice::HugePage, start, HUGE_PAGE_BYTES);
+        HugePage { mapping, start }
+    }
+}
+
+impl Deref for HugePage {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.mapping[self.start..self.start + HUGE_PAGE_BYTES]
+    }
+}
+
+impl DerefMut for HugePage {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        &mut self.mapping[self.start..self.start + HUGE_PAGE_BYTES]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_is_aligned_and_the_kernel_has_the_advice() {
+        let page = HugePage::new();
+        let address = page.as_ptr().addr();
+        assert_eq!((address % HUGE_PAGE_BYTES, page.len()), (0, HUGE_PAGE_BYTES));
+        assert!(page.iter().all(|byte| *byte == 0));
+
+        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let has_page = |line: &&str| {
+            let range = line.split(' ').next().and_then(|range| range.split_once('-'));
+            let number = |digits| usize::from_str_radix(digits, 16).unwrap();
+            range.is_some_and(|(from, to)| (number(from)..number(to)).contains(&address))
+        };
+        let mut lines = maps.lines().skip_while(|line| !has_page(line));
+        let flags: Vec<_> =
+            lines.find_map(|line| line.strip_prefix("VmFlags:")).unwrap().split(' ').collect();
+        let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+        assert!(flags.contains(&"dc") && (flags.contains(&"hg") || !has_huge_pages), "{flags:?}");
+    }
+}
