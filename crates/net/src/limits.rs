@@ -37,8 +37,11 @@ pub const MAX_RECONNECT_INTERVAL_MS: u64 = 1000;
 /// Tries without a pause when a fresh connection ends before its handshake did.
 pub const MAX_QUICK_REDIALS: u32 = 3;
 
-/// Connections for forwarding that are opened at the same time. Each may take a TLS handshake, on the thread that sends heartbeats.
+/// The most connections to the leader that are opened at the same time. Each may take a TLS handshake, on the thread that
+/// sends heartbeats.
 pub const MAX_FORWARDS_OPENING: usize = 32;
+/// Late handshakes lower that limit, down to this.
+pub const MIN_FORWARDS_OPENING: usize = 4;
 /// Connections for forwarding that are served in one turn, beside those that are opened.
 pub const MAX_FORWARDS_PER_TURN: usize = 64;
 /// Bytes of replies to forwarded commands that are read in one turn.

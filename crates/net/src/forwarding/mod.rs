@@ -23,7 +23,9 @@ pub use session::selected_database;
 pub use tag::{hexadecimal, BatchName, Tag};
 pub use window::ReplySize;
 
-use crate::limits::{MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
+use crate::limits::{
+    MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN, MIN_FORWARDS_OPENING,
+};
 use crate::reactor::{Class, Reactor, Readiness};
 use crate::resolve::{Lookup, Resolver};
 use crate::socket::Socket;
@@ -292,6 +294,10 @@ impl Forwarder {
             extensions: 0,
         };
         self.connections.insert(client, connection);
+        // The few connections to other members do not wait for the leader's handshakes.
+        if !is_for_leader(&client) {
+            return self.begin_opening(client, reactor, now);
+        }
         self.queued.insert(self.last_connection, client);
         self.open_next(reactor, now);
     }
@@ -392,10 +398,10 @@ impl Forwarder {
             if self.extend_deadline(client, now) {
                 continue;
             }
-            let has_connected =
-                self.connections.get(&client).is_some_and(|it| it.session.step != Step::Connection);
-            if has_connected && is_for_leader(&client) {
-                self.max_opening = self.max_opening.div_ceil(2);
+            let has_reached_leader =
+                |it: &Connection| it.session.step != Step::Connection && it.term == self.term;
+            if is_for_leader(&client) && self.connections.get(&client).is_some_and(has_reached_leader) {
+                self.max_opening = (self.max_opening / 2).max(MIN_FORWARDS_OPENING);
             }
             let reason = format!("no answer within {} ms", self.connect_timeout.as_millis());
             match self.connections.get(&client).and_then(|connection| connection.question) {
@@ -454,10 +460,14 @@ impl Forwarder {
                 self.give_up(client, Failure::Broken(reason), reactor);
                 continue;
             }
-            self.connections.get_mut(&client).expect("it was queued").deadline = now + self.connect_timeout;
-            self.opening.insert(client);
-            self.look_up(client, reactor);
+            self.begin_opening(client, reactor, now);
         }
+    }
+
+    fn begin_opening(&mut self, client: u64, reactor: &mut Reactor, now: Instant) {
+        self.connections.get_mut(&client).expect("it was queued").deadline = now + self.connect_timeout;
+        self.opening.insert(client);
+        self.look_up(client, reactor);
     }
 
     fn look_up(&mut self, client: u64, reactor: &mut Reactor) {

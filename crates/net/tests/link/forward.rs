@@ -1,8 +1,8 @@
 //! Forwarding of commands to another node's server, which the test simulates.
 
 use crate::support::*;
-use redisraft_net::limits::{MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN};
-use redisraft_net::{BatchOutcome, Event, Forward, ForwardedSession, LinkConfig, Links};
+use redisraft_net::limits::{MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN, MIN_FORWARDS_OPENING};
+use redisraft_net::{BatchOutcome, Event, Forward, ForwardedSession, LinkConfig, Links, MEMBER_CONNECTIONS};
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
@@ -343,7 +343,7 @@ fn fewer_connections_are_opened_to_a_server_whose_handshakes_are_late() {
     let (listener, address) = listen();
     burst(&mut node, &address);
     let mut admitted = Vec::new();
-    for expected in [1, 2, 4] {
+    for expected in [1, 2, 4].map(|factor| factor * MIN_FORWARDS_OPENING) {
         let opened = accept_all(&listener, &mut node);
         assert_eq!(opened.len(), expected);
         for mut server in opened {
@@ -351,6 +351,16 @@ fn fewer_connections_are_opened_to_a_server_whose_handshakes_are_late() {
             admitted.push(challenge(server, &mut node));
         }
     }
+}
+
+#[test]
+fn connection_to_another_member_does_not_wait_for_the_handshakes_with_the_leader() {
+    let (mut node, (_silent, leader), (listener, member)) =
+        (Node::patient(1, Duration::from_secs(600)), listen(), listen());
+    (1..=2 * MAX_FORWARDS_OPENING as u64)
+        .for_each(|client| node.links.forward(request(client, client, &leader)));
+    node.links.forward(request(MEMBER_CONNECTIONS.start, 0, &member));
+    accept_from(&listener, &mut node).expect(&mut node, GREETING);
 }
 
 #[test]
