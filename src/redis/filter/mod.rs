@@ -123,7 +123,6 @@ pub fn run(filter: &Filter, command: &mut Filtered) {
     if filter.is_feed_token(name) {
         return pass_from_feed(filter, command);
     }
-    // `None` for a script or a module, and where the server does not show it.
     let client = command.sender();
     filter.arrivals.begin(state, command, client);
     if is_tag(name) {
@@ -138,6 +137,8 @@ pub fn run(filter: &Filter, command: &mut Filtered) {
     if let Some(exception) = screen(state, command, name, count) {
         return divert(filter, command, exception);
     }
+    // On Redis 7.0, `screen` may just have found out where the server keeps the sender.
+    let client = client.or_else(|| command.sender());
     let known = classify(state, command, name, count);
     if state.forwarding.continues_burst(&known, || client.map(Client::id)) {
         return forward_in_burst(filter, command);
