@@ -16,7 +16,7 @@ pub struct Buffer {
 impl Buffer {
     /// Creates an empty buffer of `LOG_WRITE_BUFFER_BYTES`.
     pub fn new() -> Buffer {
-        Buffer { memory: HugePage::new(), length: 0 }
+        Buffer { memory: HugePage::new().hide_from_children(), length: 0 }
     }
 
     pub fn len(&self) -> usize {

@@ -10,7 +10,7 @@ use memmap2::{Advice, MmapMut};
 /// The size of a huge page on x86-64, and on arm64 with pages of 4 KiB.
 pub const HUGE_PAGE_BYTES: usize = 2 << 20;
 
-/// [`HUGE_PAGE_BYTES`] of zeros, which are aligned to that size. A forked child does not have them.
+/// [`HUGE_PAGE_BYTES`] of zeros, which are aligned to that size.
 pub struct HugePage {
     mapping: MmapMut,
     start: usize,
@@ -23,10 +23,16 @@ impl HugePage {
             MmapMut::map_anon(2 * HUGE_PAGE_BYTES).expect("the process has address space for a buffer");
         let start = mapping.as_ptr().align_offset(HUGE_PAGE_BYTES);
         assert!(start < HUGE_PAGE_BYTES, "bytes can be aligned");
-        // Only speed depends on these. After a fork for a snapshot, the next write would split a shared huge page.
-        let _ = mapping.advise(Advice::DontFork);
+        // Only speed depends on this advice.
         let _ = mapping.advise_range(Advice::HugePage, start, HUGE_PAGE_BYTES);
         HugePage { mapping, start }
+    }
+
+    /// Leaves the memory out of forked children, which must neither use nor drop this value. Otherwise the first write
+    /// after a fork for a snapshot would split the page.
+    pub fn hide_from_children(self) -> HugePage {
+        let _ = self.mapping.advise(Advice::DontFork);
+        self
     }
 }
 
@@ -50,7 +56,7 @@ mod tests {
 
     #[test]
     fn the_page_is_aligned_and_the_kernel_has_the_advice() {
-        let page = HugePage::new();
+        let page = HugePage::new().hide_from_children();
         let address = page.as_ptr().addr();
         assert_eq!((address % HUGE_PAGE_BYTES, page.len()), (0, HUGE_PAGE_BYTES));
         assert!(page.iter().all(|byte| *byte == 0));

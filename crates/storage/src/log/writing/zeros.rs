@@ -13,10 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 
-use super::huge_page::HugePage;
+use super::huge_page::{HugePage, HUGE_PAGE_BYTES};
 use crate::limits::DISK_CHUNK_BYTES;
 use crate::log::disk::FileHandle;
 use crate::log::error::LogError;
+
+const _: () = assert!(DISK_CHUNK_BYTES <= HUGE_PAGE_BYTES as u64);
 
 /// A batch of this size earns no zeros, as they would cost the disk more time than they save.
 const LARGE_BATCH_BYTES: u64 = 64 << 10;
