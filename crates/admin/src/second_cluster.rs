@@ -5,8 +5,8 @@
 //! on asking those ([`Watch`]).
 //!
 //! A question needs a login, and the address of a former member may belong to any host by now. So a seed that this
-//! process has seen as a member is not asked. A restarted process cannot tell which seeds were members, and so asks none
-//! if the password would travel in the clear.
+//! process has seen as a member is not asked. Only the process that has founded the cluster knows all seeds that were
+//! members. Any other one asks none if the password would travel in the clear.
 
 use crate::bootstrap::{Answers, SeedStage, Standing};
 use redisraft_model::cluster::address;
@@ -47,11 +47,11 @@ pub fn check_init(own: &Standing, answers: &Answers) -> Result<(), String> {
 /// A member's search for a seed that is in another cluster of the same name, or likewise without a name.
 #[derive(Default)]
 pub struct Watch {
-    /// This process has been sent an `INIT`, for which it has logged in at all seeds.
+    /// This process has tried to found a cluster, for which it has logged in at its seeds.
     has_asked_all: bool,
-    /// The seeds that have been members while this process ran.
+    /// The seeds that this process has seen as members, or as the seeds of a cluster that lacked none.
     joined: BTreeSet<String>,
-    /// The seeds that the rest is about.
+    /// The seeds to ask. The fields below are about these.
     missing: Vec<String>,
     due_us: u64,
     pause_us: u64,
@@ -59,7 +59,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// To be called when an `INIT` asks the seeds.
+    /// To be called when this node tries to found a cluster, by `INIT` or by `raft.bootstrap`.
     pub fn note_init(&mut self) {
         self.has_asked_all = true;
     }

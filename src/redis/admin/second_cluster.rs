@@ -29,7 +29,7 @@ impl SecondCluster {
         ctx: &Ctx,
         state: &'static Admin,
     ) -> impl FnOnce() -> Result<(), String> + Send + 'static {
-        self.watch.borrow_mut().note_init();
+        self.note_init();
         let (own, own_address) = (state.seeds.standing(ctx, state), self.own_address.clone());
         let (mut others, ask) = (address::list(&module_settings::current().seeds), survey(ctx));
         move || {
@@ -42,6 +42,10 @@ impl SecondCluster {
             }
             Ok(())
         }
+    }
+
+    pub fn note_init(&self) {
+        self.watch.borrow_mut().note_init();
     }
 
     /// Called from the server's cron.

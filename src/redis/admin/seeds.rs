@@ -96,12 +96,15 @@ impl Seeds {
         match effect {
             Effect::Survey(own) => self.survey(ctx, own)?,
             Effect::LeaveTraces => self.leave_traces()?,
-            Effect::Found => ask(state, |request_id| ToRuntime::Init {
-                request_id,
-                cluster_id: None,
-                data: None,
-                restored: None,
-            }),
+            Effect::Found => {
+                state.second_cluster.note_init();
+                ask(state, |request_id| ToRuntime::Init {
+                    request_id,
+                    cluster_id: None,
+                    data: None,
+                    restored: None,
+                })
+            }
             Effect::Join(addresses) => {
                 let capabilities = Some(info::capabilities(ctx));
                 ask(state, |request_id| ToRuntime::Join { request_id, addresses, capabilities })
