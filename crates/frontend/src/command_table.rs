@@ -2,7 +2,7 @@
 //!
 //! The flag `write` makes a command a write, `readonly` a read, and either with `blocking` a blocking command. Any
 //! other command is local: it affects the connection or this server, not the dataset. [`exception`] lists the commands
-//! whose flags are not enough, with reasons. Every command of every client is classified, so this takes one hash lookup
+//! whose flags are not enough, with reasons. Every command of every client is classified, so this takes one lookup
 //! (two with a subcommand) and no allocation.
 
 use crate::clients::workers::takes_job;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// The replies to one batch are copied up to this size.
 pub(super) const MAX_BYTES: usize = 4 << 20;
 
-/// The bytes that were copied since a batch began. Each forwarded write asks for them, so they are read without the lock.
+/// The number of bytes that were copied since a batch began. Each forwarded write asks for it, so it needs no lock.
 #[derive(Clone, Default)]
 pub(super) struct Length(Arc<AtomicUsize>);
 

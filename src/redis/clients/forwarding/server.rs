@@ -97,7 +97,7 @@ impl Host<Real> for Server<'_> {
         self.state.gate.admits()
     }
 
-    /// In an optimised build each fact costs no more than its own arm.
+    /// Inlined in an optimised build, so that a constant `fact` removes the match.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn is(&self, fact: Fact) -> bool {
         let state = self.state;

@@ -41,8 +41,9 @@ fn returns_string<'w>(name: &[u8], word: impl Fn(usize) -> Option<&'w [u8]>) -> 
 pub struct Issuer {
     pub tag: Tag,
     client: u64,
-    /// These two are present while the server's output is copied.
+    /// Present while the server's output is copied.
     socket: Option<Socket>,
+    /// The length of that copy.
     copied: Option<Length>,
     /// `seen` counts the commands that have arrived. `begun` counts them up to the last command that may write.
     seen: usize,
