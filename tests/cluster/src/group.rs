@@ -474,7 +474,11 @@ impl Cluster {
         let running = self.running();
         let mut info = self.try_info(leader).ok()?;
         let commit = info.remove("raft_commit_index");
-        let applied = |node: usize| self.try_info(node).ok()?.remove("raft_last_applied_index");
+        // A node that reloads can show the right index and digest a moment before it serves again.
+        let served = |node: usize| {
+            self.try_info(node).ok().filter(|info| info.get("raft_state").is_some_and(|it| it != "loading"))
+        };
+        let applied = |node: usize| served(node)?.remove("raft_last_applied_index");
         // A leader that has just been elected does not know yet what is committed: its log says what will be.
         let is_applied = commit.is_some()
             && commit == info.remove("raft_current_index")
