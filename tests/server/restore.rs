@@ -192,7 +192,7 @@ fn bad_input_changes_nothing_and_gets_its_reason() {
         ("BACKUP garbled.rdb", "cannot be loaded"),
         ("BACKUP none.rdb", "there is no \"none.rdb\""),
         ("BACKUP .", "not a file"),
-        ("TIME 2 days ago", "is too long ago: the earliest time"),
+        ("TIME 2 days ago", "is not covered: the earliest time"),
         ("TIME 2999-01-01", "has not come yet"),
         ("TIME yesterday", "a whole day"),
         ("ENTRY 999999", "there is no entry"),
@@ -449,7 +449,7 @@ fn the_backups_serve_where_the_log_is_purged() {
         &cluster,
         0,
         "RAFT.RESTORE TIME 2 days ago",
-        &["is too long ago: the earliest time", "from its backups"],
+        &["is not covered: the earliest time", "from its backups"],
     );
 
     let mut bytes = std::fs::read(&newest).unwrap();

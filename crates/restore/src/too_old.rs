@@ -26,7 +26,7 @@ impl TooOld {
             None => "restore an older dump, if you have one, by RAFT.RESTORE BACKUP".into(),
         };
         format!(
-            "{} is too long ago: the earliest time that this node can restore is {}, from its {}. Choose that time or \
+            "{} is not covered: the earliest time that this node can restore is {}, from its {}. Choose that time or \
              a later one, or {otherwise}",
             local(self.wanted),
             local(self.earliest),
@@ -45,14 +45,14 @@ mod tests {
         assert_eq!(
             TooOld::of(100, Some(300), Some(200)).unwrap().message(None),
             format!(
-                "{wanted} is too long ago: the earliest time that this node can restore is {saved}, from its backups. \
+                "{wanted} is not covered: the earliest time that this node can restore is {saved}, from its backups. \
                  Choose that time or a later one, or restore an older dump, if you have one, by RAFT.RESTORE BACKUP"
             )
         );
         assert_eq!(
             TooOld::of(100, Some(300), None).unwrap().message(Some("b:6379")),
             format!(
-                "{wanted} is too long ago: the earliest time that this node can restore is {logged}, from its log. \
+                "{wanted} is not covered: the earliest time that this node can restore is {logged}, from its log. \
                  Choose that time or a later one, or ask b:6379, which reaches further back"
             )
         );
