@@ -54,23 +54,27 @@ impl DerefMut for HugePage {
 mod tests {
     use super::*;
 
+    impl HugePage {
+        /// Whether `/proc/self/smaps` lists `flag` among the `VmFlags` of this page.
+        pub fn has_kernel_flag(&self, flag: &str) -> bool {
+            let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+            let has_page = |line: &&str| {
+                let range = line.split(' ').next().and_then(|range| range.split_once('-'));
+                let number = |digits| usize::from_str_radix(digits, 16).unwrap();
+                range.is_some_and(|(from, to)| (number(from)..number(to)).contains(&self.as_ptr().addr()))
+            };
+            let mut lines = maps.lines().skip_while(|line| !has_page(line));
+            lines.find_map(|line| line.strip_prefix("VmFlags:")).unwrap().split(' ').any(|it| it == flag)
+        }
+    }
+
     #[test]
     fn the_page_is_aligned_and_the_kernel_has_the_advice() {
         let page = HugePage::new().hide_from_children();
-        let address = page.as_ptr().addr();
-        assert_eq!((address % HUGE_PAGE_BYTES, page.len()), (0, HUGE_PAGE_BYTES));
+        assert_eq!((page.as_ptr().addr() % HUGE_PAGE_BYTES, page.len()), (0, HUGE_PAGE_BYTES));
         assert!(page.iter().all(|byte| *byte == 0));
-
-        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
-        let has_page = |line: &&str| {
-            let range = line.split(' ').next().and_then(|range| range.split_once('-'));
-            let number = |digits| usize::from_str_radix(digits, 16).unwrap();
-            range.is_some_and(|(from, to)| (number(from)..number(to)).contains(&address))
-        };
-        let mut lines = maps.lines().skip_while(|line| !has_page(line));
-        let flags: Vec<_> =
-            lines.find_map(|line| line.strip_prefix("VmFlags:")).unwrap().split(' ').collect();
         let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
-        assert!(flags.contains(&"dc") && (flags.contains(&"hg") || !has_huge_pages), "{flags:?}");
+        assert!(page.has_kernel_flag("dc"));
+        assert!(page.has_kernel_flag("hg") || !has_huge_pages);
     }
 }

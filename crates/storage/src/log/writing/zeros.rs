@@ -18,6 +18,8 @@ use crate::limits::DISK_CHUNK_BYTES;
 use crate::log::disk::FileHandle;
 use crate::log::error::LogError;
 
+/// It is never written, so it takes no memory: the kernel maps its own page of zeros.
+static ZEROS: LazyLock<HugePage> = LazyLock::new(HugePage::new);
 const _: () = assert!(DISK_CHUNK_BYTES <= HUGE_PAGE_BYTES as u64);
 
 /// A batch of this size earns no zeros, as they would cost the disk more time than they save.
@@ -28,8 +30,6 @@ const FULL_AT_PERCENT: u64 = 75;
 /// Writes zeros to a range of whole blocks, until `stop` is set. Returns the number of bytes written. Each chunk is
 /// synced, because an append waits for all earlier writes to the disk.
 pub fn write(file: &FileHandle, path: &Path, range: Range<u64>, stop: &AtomicBool) -> Result<u64, LogError> {
-    // It is never written, so it takes no memory: the kernel maps its own page of zeros.
-    static ZEROS: LazyLock<HugePage> = LazyLock::new(HugePage::new);
     let zeros = &ZEROS[..DISK_CHUNK_BYTES as usize];
     let mut offset = range.start;
     while offset < range.end && !stop.load(Relaxed) {
@@ -171,6 +171,11 @@ mod tests {
                 assert_eq!(writes_after(0, batch_bytes, bytes), chunks(count).collect::<Vec<_>>());
             }
         }
+    }
+
+    #[test]
+    fn a_forked_child_has_the_zeros_too() {
+        assert!(!ZEROS.has_kernel_flag("dc"), "the mapping has the flag \"do not copy on fork\"");
     }
 
     #[test]
