@@ -302,6 +302,21 @@ fn only_the_founder_sends_its_password_in_the_clear_to_a_missing_seed() {
     assert!(!holds_within(seconds(3), || calls() > 0));
 }
 
+#[test]
+fn a_founder_by_bootstrap_goes_on_asking_a_missing_seed_without_tls() {
+    let _serial = serial(seconds(180));
+    let setups: Vec<_> =
+        local(3).into_iter().map(|setup| setup.module_argument("cluster-password=secret")).collect();
+    let unseeded = setups[2].clone();
+    let servers: Vec<_> = seeded(setups, 3, 2).into_iter().take(2).map(Server::start).collect();
+    assert_one_cluster(&servers);
+
+    let late = Server::start(unseeded);
+    assert!(init(&late, "").starts_with("OK"));
+    let finding = format!("the seed {} is in another cluster", late.address());
+    wait_for("the finding", 2 * PATIENCE, || servers.iter().any(|it| it.log_text().contains(&finding)));
+}
+
 /// `ROUNDS` clusters, from seed `FIRST` on.
 #[test]
 fn five_nodes_form_one_cluster_amid_kills_and_partitions() {
