@@ -70,7 +70,7 @@ impl Story {
         story
     }
 
-    /// Writes the conversations and the findings into a recording.
+    /// Saves the story's calls, and the text of its `findings`, as files in the directory `to`.
     pub fn write(&self, to: &Path) {
         self.conversations.iter().for_each(|(name, calls)| write(to, name, calls));
         self.findings.iter().for_each(|(name, lines)| fs::write(to.join(name), lines).unwrap());

@@ -1,7 +1,8 @@
 //! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its default id, and the last
 //! byte of its IP address.
 
-use super::tap::{address, peer_address, Tap};
+use super::stored::CLUSTER_ID;
+use super::tap::{address, peer_address, Service, Tap};
 use super::Release;
 use cluster::{holds_within, peer_port, wait_for, Client, Server, Setup, Value, PATIENCE};
 use nix::sys::signal::{kill, Signal};
@@ -64,6 +65,17 @@ impl Nodes {
         let server_arguments = "--user peer on >secret ~* &* +@all".into();
         let home = tempfile::tempdir().unwrap();
         Nodes { servers: BTreeMap::new(), tap: Tap::open(), home, module, server_arguments }
+    }
+
+    /// Starts a new cluster of one node, whose proxy allows `service`, and a gateway for it.
+    pub fn leader_with_gateway(module: Option<PathBuf>, service: Service, arguments: &str) -> Nodes {
+        let mut nodes = Nodes::new(module);
+        nodes.tap.allow(service);
+        nodes.start(SOURCE, arguments);
+        nodes.order(SOURCE, &format!("RAFT.CLUSTER INIT {CLUSTER_ID}"));
+        nodes.calm(SOURCE);
+        nodes.start_gateway(SOURCE);
+        nodes
     }
 
     /// Starts group `a` from a recording. Also puts the log of [`TARGET`] in place, but does not start that node.

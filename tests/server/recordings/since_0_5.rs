@@ -3,7 +3,7 @@
 
 use super::conversations::{Story, JOINER};
 use super::nodes::{Nodes, GATEWAY, SOURCE, TARGET};
-use super::stored::{CLUSTER_ID, SLOT};
+use super::stored::SLOT;
 use super::tap::{address, Service};
 use super::Release;
 use cluster::{encode, Connection};
@@ -28,12 +28,7 @@ pub fn pipeline<const COUNT: usize>(client: &mut Connection, lines: [&str; COUNT
 
 impl Story {
     pub fn play_since_0_5(module: Option<PathBuf>, release: Release) -> Story {
-        let mut nodes = Nodes::new(module);
-        nodes.tap.allow(Service::Batches);
-        nodes.start(SOURCE, ARGUMENTS);
-        nodes.order(SOURCE, &format!("RAFT.CLUSTER INIT {CLUSTER_ID}"));
-        nodes.calm(SOURCE);
-        nodes.start_gateway(SOURCE);
+        let nodes = Nodes::leader_with_gateway(module, Service::Batches, ARGUMENTS);
         let mut story = Story::new(nodes, release);
         story.share_batches();
         story.report_subscriptions();

@@ -8,7 +8,6 @@ use super::forms::untagged;
 use super::frames::wait_reported;
 use super::nodes::{Nodes, GATEWAY, SOURCE};
 use super::since_0_5::pipeline;
-use super::stored::CLUSTER_ID;
 use super::tap::{address, is_note, Call, Service};
 use super::{recordings, Release};
 use cluster::{wait_for, PATIENCE};
@@ -31,7 +30,7 @@ fn exact_kind(call: &Call) -> String {
     }
 }
 
-/// Whether the leader has sent a command back, after a note.
+/// Whether the call's answers are a `-NOTE` and then a `-MOVED`.
 fn is_noted_and_redirected(call: &Call) -> bool {
     let Reply::Array(answers) = &call.reply.value else { return false };
     matches!(&answers[..], [note, Reply::Error(text)] if is_note(note) && text.starts_with("MOVED "))
@@ -39,12 +38,7 @@ fn is_noted_and_redirected(call: &Call) -> bool {
 
 impl Story {
     pub fn play_since_0_6(module: Option<PathBuf>) -> Story {
-        let mut nodes = Nodes::new(module);
-        nodes.tap.allow(Service::Delimited);
-        nodes.start(SOURCE, ARGUMENTS);
-        nodes.order(SOURCE, &format!("RAFT.CLUSTER INIT {CLUSTER_ID}"));
-        nodes.calm(SOURCE);
-        nodes.start_gateway(SOURCE);
+        let nodes = Nodes::leader_with_gateway(module, Service::Delimited, ARGUMENTS);
         let mut story = Story::new(nodes, Release::V0_6);
         story.delimit();
         story.select_in_transaction();

@@ -53,7 +53,7 @@ pub fn socket_of(client: Client) -> Result<c_int, String> {
     Ok(connection.fd())
 }
 
-/// Hooks the table of the client's connection, unless that is done.
+/// Puts this file's functions into the server's table for the client's kind of connection, unless they are there.
 fn hook(client: Client) -> Result<(), String> {
     let (connection, layout) = (client.connection(), layout());
     let table = connection.table();
