@@ -44,13 +44,13 @@ fn is_merged(file: &Path) -> bool {
     bytes[32 + u64::from_le_bytes(bytes[17..25].try_into().unwrap()) as usize] == MERGED
 }
 
-pub fn write_and_wait_saved(nodes: &Nodes, line: &str) {
-    nodes.order(1, line);
-    let second = crate::restore::next_second();
-    wait_for("the entries to be saved", PATIENCE, || {
-        let saved = nodes.server(1).field("raft_backup_covered_time").parse();
-        saved.is_ok_and(|saved: u64| saved + 1 >= second)
-    });
+/// Sets `key` at node 1, and waits until a finished file of entries has that write.
+pub fn write_and_wait_saved(nodes: &Nodes, key: &str) {
+    nodes.order(1, &format!("SET {key} v"));
+    let has_key =
+        |file: &PathBuf| fs::read(file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(key));
+    let directory = nodes.directory(1).join("backups");
+    wait_for("the write to be saved", PATIENCE, || named(&directory, "log-").iter().any(has_key));
 }
 
 /// Records at least three backups, a merged file of entries, and the files that a node leaves when it is shut down and
@@ -63,7 +63,7 @@ fn record_whole(module: PathBuf, to: &Path) {
         nodes.start(1, &arguments);
         nodes.order(1, "INCR rounds");
         nodes.until(1, "RAFT.BACKUP NOW", "OK ");
-        write_and_wait_saved(&nodes, &format!("SET after-backup:{round} v"));
+        write_and_wait_saved(&nodes, &format!("after-backup:{round}"));
         stop(&mut nodes, 1);
     }
     copy(&directory, to, |_| {});
@@ -92,7 +92,7 @@ fn merge(nodes: &mut Nodes, directory: &Path) {
 /// a newer file, which makes the note unnecessary.
 fn record_cut(module: PathBuf, to: &Path) -> bool {
     let (mut nodes, directory) = found(Some(module), ARGUMENTS);
-    write_and_wait_saved(&nodes, "SET last v");
+    write_and_wait_saved(&nodes, "last");
     let newest = || named(&directory, "log-").pop().unwrap();
     let cut = newest();
     let bytes = fs::read(&cut).unwrap();

@@ -40,7 +40,7 @@ pub fn record(story: &mut Story, to: &Path) {
 
     let point = nodes.until(SOURCE, "RAFT.BACKUP ALL", "OK ").text();
     fs::write(to.join("point"), format!("{}\n", &point["OK ".len()..])).unwrap();
-    super::backups::write_and_wait_saved(nodes, "SET after-point v");
+    super::backups::write_and_wait_saved(nodes, "after-point");
     for node in [SOURCE, TARGET] {
         nodes.shut_down(node);
         copy(&nodes.directory(node).join("backups"), &to.join("backups"), |_| {});

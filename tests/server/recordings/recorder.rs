@@ -58,8 +58,8 @@ fn record_since_0_5(module: PathBuf, to: &Path) -> Vec<(u8, Vec<u8>)> {
 fn record_since_0_6(module: PathBuf, to: &Path) -> Vec<(u8, Vec<u8>)> {
     let story = Story::play_since_0_6(Some(module));
     story.write(to);
-    // The tests leave this step out, because a leader reports a pause only after three seconds.
-    story.nodes.order(SOURCE, "CLIENT PAUSE 60000 WRITE");
+    // The tests leave this step out, because a node reports that it is busy only after three seconds.
+    story.nodes.server(SOURCE).connect().send(&["DEBUG", "SLEEP", "600"]).unwrap();
     frames::wait_reported(&story.nodes, &["unanswered"]);
     story.nodes.tap.frames()
 }
