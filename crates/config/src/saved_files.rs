@@ -51,7 +51,8 @@ pub fn cleaned(text: &[u8], module: Option<&OwnLine>) -> Option<Vec<u8>> {
         // command line.
         let start = format!("loadmodule {path}").into_bytes();
         let is_own = |line: &[u8]| {
-            line.strip_prefix(&start[..]).is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace))
+            let rest = line.trim_ascii_start().strip_prefix(&start[..]);
+            rest.is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace))
         };
         let whole = format!("loadmodule {path} {arguments}");
         let kept = lines.iter().position(|line| line.trim_ascii() == whole.trim_end().as_bytes());
@@ -130,6 +131,8 @@ mod tests {
         let cleaned = cleaned(given, Some(&own)).expect("something to take out");
         assert_eq!(cleaned, b"port 1\nloadmodule /lib/raft.so addr=h:1\nloadmodule /lib/raft.so.old\n");
         assert_eq!(super::cleaned(b"loadmodule /lib/raft.so id=7\n", Some(&own)), None);
+        let indented = b"\tloadmodule /lib/raft.so id=7\nloadmodule /lib/raft.so addr=h:1\n";
+        assert_eq!(super::cleaned(indented, Some(&own)).unwrap(), b"loadmodule /lib/raft.so addr=h:1\n");
     }
 
     #[test]
