@@ -180,6 +180,7 @@ pub fn seeds() -> Seeds {
         ("listener", "\x040: 0100007F:1F90 00000000:0000 0A 0:0"),
         ("locks", "\x041: FLOCK  ADVISORY  WRITE 4711 fd:01:12 0 EOF"),
         ("memory", "\x04MemAvailable: 9 kB\nRssAnon: 4 kB\nVmPTE: 1 kB\n0::/group"),
+        ("found-deep-group", &format!("\x04MemAvailable: 9 kB\n0::{}", "/g".repeat(1500))),
         ("capabilities", &format!("\x05{}{}", replies(1), replies(2))),
     ];
     seeds.map(|(name, text)| (name, text.into())).into()

@@ -82,7 +82,7 @@ impl Memory {
 impl Hierarchy {
     /// The least that the process's group and those above it have left.
     fn free_bytes(&self, files: Files) -> Option<u64> {
-        let free_in = |group: &Path| {
+        let free_in = |group: PathBuf| {
             let file = |name: &str| files(&group.join(name));
             // Without a limit, version 2 says `max`.
             let limit: u64 = file(self.limit)?.trim().parse().ok()?;
@@ -90,23 +90,24 @@ impl Hierarchy {
             let cached = self.cached.iter().filter_map(|name| number_after(&counts, name));
             Some(limit.saturating_sub(cached.fold(usage, u64::saturating_sub)))
         };
-        control_groups(files, self.controller, self.mount)
-            .iter()
-            .map(PathBuf::as_path)
-            .filter_map(free_in)
-            .min()
+        control_groups(files, self.controller, self.mount).filter_map(free_in).min()
     }
 }
 
 /// The directories of the process's control group and of those above it. A container may see its own group at the
 /// `mount`, and none of the path.
-pub(super) fn control_groups(files: Files, controller: &str, mount: &str) -> Vec<PathBuf> {
+pub(super) fn control_groups(
+    files: Files,
+    controller: &str,
+    mount: &'static str,
+) -> impl Iterator<Item = PathBuf> {
     let memberships = files("/proc/self/cgroup".as_ref()).unwrap_or_default();
     let path = memberships.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
         controllers.split(',').any(|name| name == controller).then_some(Path::new(path))
     });
-    path.into_iter().flat_map(Path::ancestors).map(|group| Path::new(mount).join(group)).collect()
+    let parent = |group: &PathBuf| group.parent().map(Path::to_owned);
+    std::iter::successors(path.map(Path::to_owned), parent).map(move |group| Path::new(mount).join(group))
 }
 
 /// The second word of the line whose first word is `name`.

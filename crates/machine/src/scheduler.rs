@@ -38,8 +38,8 @@ pub struct Throttle {
 impl Throttle {
     /// The mean length of the stops since the last call, or 0 if there was none.
     pub fn take_us(&mut self, files: Files) -> Option<u64> {
-        let of_hierarchy = |(controller, mount, counter, units): (&str, &str, &'static str, u64)| {
-            control_groups(files, controller, mount).into_iter().filter_map(move |group| {
+        let of_hierarchy = |(controller, mount, counter, units): (&str, &'static str, &'static str, u64)| {
+            control_groups(files, controller, mount).filter_map(move |group| {
                 let counts = files(&group.join("cpu.stat"))?;
                 Some((number_after(&counts, "nr_throttled")?, number_after(&counts, counter)? / units))
             })
