@@ -18,7 +18,8 @@ use crate::limits::DISK_CHUNK_BYTES;
 use crate::log::disk::FileHandle;
 use crate::log::error::LogError;
 
-/// It is never written, so it takes no memory: the kernel maps its own page of zeros.
+/// The buffer from which segments are filled. It takes no memory, because the kernel maps its own page of zeros for
+/// memory that is only read.
 static ZEROS: LazyLock<HugePage> = LazyLock::new(HugePage::new);
 const _: () = assert!(DISK_CHUNK_BYTES <= HUGE_PAGE_BYTES as u64);
 
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forked_child_has_the_zeros_too() {
+    fn the_buffer_of_zeros_is_not_hidden_from_forked_children() {
         assert!(!ZEROS.has_kernel_flag("dc"), "the mapping has the flag \"do not copy on fork\"");
     }
 
