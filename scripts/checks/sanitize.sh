@@ -82,6 +82,12 @@ listed() {
 run_test() {
     local log="$2/${4//::/.}"
     ASAN_OPTIONS+=":log_path='$log.report'" "$1/$3" --exact "$4" >"$log.log" 2>&1 && return
+    # Some tests choose a stock server of another version, which lacks the sanitizer's runtime. The control has shown
+    # that the instrumented server has it.
+    if grep -q 'libredisraft.so: undefined symbol: __asan_' "$log.log"; then
+        mv "$log.log" "$log.stock"
+        return
+    fi
     grep -qxF "$4" <(listed unjudged) || { echo "FAILED $4" && return 1; }
     mv "$log.log" "$log.unjudged"
 }
@@ -138,7 +144,7 @@ status=0 logs=()
 for kind in "${kinds[@]}"; do
     directory="$home/$kind-${versions[$kind]}"
     export REDIS_SERVER="$directory/source/src/$kind-server"
-    chosen="$(list_tests "$@" | grep -vwFf <(listed all && listed "$kind" && list_tests --ignored))" ||
+    chosen="$(list_tests "$@" | grep -vwFf <(listed skipped && list_tests --ignored))" ||
         fail "no test is left to run"
     control "$directory/control"
     echo "== $kind ${versions[$kind]} reports the planted fault, and runs $(wc -l <<<"$chosen") tests"
@@ -152,5 +158,7 @@ for report in "${found[@]}"; do
     status=1
 done
 unjudged="$(find "${logs[@]}" -name '*.unjudged' | wc -l)"
-echo "$(find "${logs[@]}" -name '*.log' -exec cat {} + | count_tests), $unjudged unjudged, ${#found[@]} reports"
+stock="$(find "${logs[@]}" -name '*.stock' | wc -l)"
+echo "$(find "${logs[@]}" -name '*.log' -exec cat {} + | count_tests), $unjudged unjudged, $stock need a stock server," \
+    "${#found[@]} reports"
 exit "$status"
