@@ -3,11 +3,12 @@
 # measured commit.
 # The machine should have nothing else to do. A part that fails leaves its figures as they are.
 #   scripts/bench/figures.sh            all parts, in some hours
-#   scripts/bench/figures.sh PART ..    distance zones durable forwarding gateways large witness groups vanish import log
+#   scripts/bench/figures.sh PART ..    distance zones durable forwarding gateways large witness groups points
+#                                       redis-cluster vanish import log
 # `large` needs 19 GB of memory and 33 GB of disk, and `witness` 4 and 15 GB.
 # REDISRAFT_SO names a module that is built already, such as that of the release's tarball.
 # BESIDE="0.3.0=FILE" adds that module to `forwarding` and `gateways`; FILE is a release build of that module.
-# LARGE_LOG=target/release-logs/large.log takes the figures for 8 GB from that run, which must be of this code.
+# LARGE_LOG=target/release-checks/large.log takes the figures for 8 GB from that run, which must be of this code.
 set -euo pipefail
 shopt -s inherit_errexit
 # The module is a release build. The tests that measure it have the build of scripts/test.sh, which saves a long build.
@@ -16,7 +17,7 @@ export TEST_PROFILE="${TEST_PROFILE:-checks}"
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
 . scripts/bench/conditions.sh
 
-all=(distance zones durable forwarding gateways large witness groups vanish import log)
+all=(distance zones durable forwarding gateways large witness groups points redis-cluster vanish import log)
 if [ "$#" -eq 0 ]; then
     status=0
     for part in "${all[@]}"; do scripts/bench/figures.sh "$part" || { echo "FAILED: $part" >&2 && status=1; }; done
@@ -105,6 +106,32 @@ groups() {
         done
     } | sed '/Valkey, .*move-batch/d; s/[^|]*|$//' | table # Valkey has no batches, and the last column is the memory
     { echo "| | a pipelined \`GET\` |" && rows groups::figures::cpu_of_a_pipelined_get_by_the_number_of_groups; } | table
+    state After
+}
+
+points() {
+    use_redis_8
+    machine
+    state Before
+    rows groups::points::figures::longest_wait_of_writers | table
+    state After
+}
+
+redis-cluster() {
+    local server keys
+    use_redis_8
+    scripts/servers.sh valkey-9.1 >&2
+    machine ", Valkey 9.1"
+    state Before
+    {
+        echo "| server | keys | copy | \`FORM\` | read-only | longest wait of a client |"
+        for server in redis-8.8 valkey-9.1; do
+            for keys in 1000000 10000000; do
+                KEYS=$keys REDIS_SERVER="$(server_of "$server")" output scripts/bench/redis-cluster.sh |
+                    sed -n "s/^[^|]*| $keys |/| ${server^} | $keys |/p" | sed 's/-/ /'
+            done
+        done
+    } | table
     state After
 }
 

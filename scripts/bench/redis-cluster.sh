@@ -4,6 +4,8 @@
 # Prints the times and each client's longest wait, and fails if a write is lost or doubled.
 # KEYS=1000000 sets the number of keys. REDISRAFT_SO names a module that is built already, REDIS_SERVER another server.
 set -euo pipefail
+FOR_TESTS=1
+export TEST_PROFILE="${TEST_PROFILE:-checks}"
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
 
 export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$PWD/target/clients/redis-cluster"
@@ -17,4 +19,4 @@ if [ ! -d "$NODE_PATH/ioredis" ]; then
     npm install --silent --no-audit --no-fund --prefix "$PYTHONPATH" ioredis@6.2.0
 fi
 export_release_module
-exec cargo test --quiet --workspace --test server redis_cluster:: -- --ignored --test-threads=1 --nocapture
+cargo_test --quiet --test server redis_cluster:: -- --ignored --test-threads=1 --nocapture

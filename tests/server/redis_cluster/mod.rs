@@ -7,7 +7,7 @@ use crate::manual::{block, follow, shut_down};
 use cluster::{number_of, seconds, serial, wait_for, Connection, Server, Setup, Value, PATIENCE};
 use old::{wait_linked, OldCluster};
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use writers::{Writer, COUNTERS};
 
 /// One key in the first half of the slots, and one key in the second half.
@@ -76,13 +76,22 @@ fn move_in(keys: u64, clients: &[fn(&[u16]) -> Writer]) -> (Vec<Server>, Vec<u64
     assert_has(&reply, &["OK", &format!("b: 5461 slots ({})", old.slots(1))]);
     assert!(old.nodes.iter().all(|node| node.pid().is_none()), "the supervisor has restarted an old node");
     writers.iter().for_each(Writer::wait_for_more);
-    eprintln!("{keys} keys: copy {copy_time:.1?}, FORM {form_time:.1?}; {reply}");
+    let mut longest_wait = Duration::ZERO;
     for (writer, copy_wait) in writers.iter().zip(copy_waits) {
         let (name, wait) = (writer.name, writer.take_longest_wait());
+        longest_wait = longest_wait.max(wait).max(copy_wait);
         eprintln!(
             "{name}: longest wait {copy_wait:.2?} during the copy, {wait:.2?} from FORM to the new nodes"
         );
     }
+    let read_only = reply.split_once("has refused writes for ").and_then(|(_, rest)| rest.split_once(':'));
+    let [copy, form] = [copy_time, form_time].map(|time| time.as_secs_f64());
+    println!("| keys | copy | FORM | read-only | longest wait of a client |");
+    println!(
+        "| {keys} | {copy:.1} s | {form:.1} s | {} | {} ms |",
+        read_only.expect(&reply).0,
+        longest_wait.as_millis()
+    );
     let size: i64 = new.iter().map(|node| node.connect().run("DBSIZE").integer()).sum();
     assert_eq!(size as u64, keys + COUNTERS * clients.len() as u64);
     (new, writers.into_iter().map(Writer::finish).collect())

@@ -47,14 +47,16 @@ fn longest_wait_of_writers() {
         is_over.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
     });
-    for (name, windows) in [("with a point", with), ("without", without)] {
+    println!("| the slowest write, ms | median | 90th percentile | longest |");
+    for (name, windows) in [("during a point", with), ("without a point", without)] {
         let longest = |from: &Instant| {
             let within = writes.iter().filter(|(began, ended)| ended >= from && *began <= *from + WINDOW);
             within.map(|(began, ended)| *ended - *began).max().unwrap()
         };
         let mut waits: Vec<Duration> = windows.iter().map(longest).collect();
         waits.sort();
-        let [median, ninth, most] = [POINTS / 2, POINTS * 9 / 10, POINTS - 1].map(|at| waits[at]);
-        println!("the slowest write {name}: median {median:.1?}, 90 % {ninth:.1?}, longest {most:.1?}");
+        let [median, ninth, most] =
+            [POINTS / 2, POINTS * 9 / 10, POINTS - 1].map(|at| waits[at].as_secs_f64() * 1e3);
+        println!("| {name} | {median:.1} | {ninth:.1} | {most:.1} |");
     }
 }
