@@ -16,6 +16,8 @@ use redisraft::log::{Log, Options};
 use support::{tell, Appender, ENTRY_BYTES};
 
 const ENTRIES: u64 = 1_000_000;
+/// Has no factor in common with `ENTRIES`, so that reads at this distance visit every entry before they repeat one.
+const STRIDE: u64 = 618_033;
 
 fn open(path: &Path) -> Log {
     let (log, recovery) = Log::open(path, Options::default(), Box::new(|| ())).expect("open");
@@ -48,11 +50,11 @@ fn million(criterion: &mut Criterion) {
     });
     let log = open(&path);
     assert_eq!(log.stats().cached_entries, 0, "reads go to the segments");
-    let mut index = 1;
+    let mut index = 0;
     group.bench_function("random_read", |bencher| {
         bencher.iter(|| {
-            index = (index * 6_364_136_223_846_793_005_u64.wrapping_add(1) % ENTRIES).max(1);
-            log.read(index).expect("read")
+            index = (index + STRIDE) % ENTRIES;
+            log.read(index + 1).expect("read")
         })
     });
     group.finish();
@@ -94,7 +96,7 @@ fn producer(_: &mut Criterion) {
         let request = appender.request(1);
         let before = Instant::now();
         appender.log.enqueue(request);
-        histogram.saturating_record(before.elapsed().as_nanos() as u64);
+        histogram.record(before.elapsed().as_nanos() as u64).expect("the histogram grows");
         if number % PER_MS == 0 {
             appender.log.start_writing();
             appender.log.durable().expect("no error");

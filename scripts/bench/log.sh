@@ -5,6 +5,8 @@ set -euo pipefail
 root="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 cd "$root"
 . scripts/bench/conditions.sh
+# figures.sh sets the wrapper of the profile `checks`, which would compile the benchmarks without optimisation.
+unset RUSTC_WORKSPACE_WRAPPER
 export BENCH_DIRECTORY="${BENCH_DIRECTORY:-$root/target}"
 mkdir -p "$BENCH_DIRECTORY"
 
