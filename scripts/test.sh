@@ -19,7 +19,7 @@ esac
 FOR_TESTS=1
 . "$(dirname "${BASH_SOURCE[0]}")/lib/prepare.sh"
 
-# Builds all tests, and links their programs into a directory where the runner finds them by name.
+# Builds all tests, and links their programs and the module into a directory where the runner finds them by name.
 # shellcheck disable=SC2317,SC2329 # the runner calls it
 build_tests() {
     local name program
@@ -27,6 +27,7 @@ build_tests() {
     cargo_build_tests --quiet --all-targets --message-format=json | tee "$TEST_LOGS/build.json" |
         jq -r 'select(.executable and .target.kind == ["test"]) | "\(.target.name) \(.executable)"' |
         while read -r name program; do ln -s "$program" "$TEST_LOGS/programs/$name"; done
+    ln -s "$(module_of_tests)" "$TEST_LOGS/programs/"
     sync # otherwise the first servers' log syncs wait until the build is on disk
 }
 
@@ -41,9 +42,9 @@ lint_rust() {
 }
 
 make_room_for_tests
-export -f build_tests lint_rust cargo_build_tests cargo_test server_of
+export -f build_tests lint_rust cargo_build_tests cargo_test module_of_tests server_of
 export BUILT TEST_LOGS=target/test-logs
-export REDISRAFT_SO="${REDISRAFT_SO:-$BUILT/deps/libredisraft.so}"
+export REDISRAFT_SO="${REDISRAFT_SO:-$PWD/$TEST_LOGS/programs/libredisraft.so}"
 # Some tests need release 0.3.0, and this script builds only one old module. scripts/checks/upgrade.sh tests the other
 # releases.
 export FORMER_MODULE="${FORMER_MODULE:-$PWD/target/released/0.3.0/libredisraft.so}"

@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount disks, make network namespaces, and wait for the end of orphaned processes.
       options: --privileged --init
     steps:

@@ -315,7 +315,7 @@ pub fn seeds() -> Seeds {
     let effects =
         text(encoded(&["MSET k v x v", "HSET __raft_once__ f 1", "SELECT 1", "COPY a k", "FLUSHALL"]));
     let metadata = "server redis 8.0.1\nmodule bf\nlimit proto-max-bulk-len 9\nkeys mset 1 -1 2\n";
-    let node = &format!("{:x}", Sha256::digest("id-b:0"))[..40];
+    let node = &redisraft_text::hex(&Sha256::digest("id-b:0"))[..40];
     let long_pause = [want, next, "a*\tFENCE\t@", "B*\tOWN\tt\t0\t@\t281474976710656"];
     vec![
         ("source", format!("\0{source}").into()),

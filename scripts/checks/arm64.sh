@@ -23,7 +23,7 @@ listed="$(cargo test --workspace --test server -- --list)"
 for test in "${tests[@]}" "${mixed_tests[@]}"; do
     grep -qF "$test" <<<"$listed" || { echo "tests/server/ has no test $test" >&2 && exit 1; }
 done
-amd_module="$(realpath "${CARGO_TARGET_DIR:-target}/debug/deps/libredisraft.so")"
+amd_module="$(module_of_tests)"
 
 failed=0
 # run TITLE TEST ..

@@ -8,7 +8,7 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
 build() {
-    local home="$PWD/target/released/$1" commit cache copy package unoptimised=()
+    local home="$PWD/target/released/$1" commit copy module package unoptimised=()
     [ ! -e "$home/libredisraft.so" ] || return 0
     commit="$(commit_of "$1")"
     if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
@@ -21,24 +21,19 @@ build() {
     mkdir -p "$home/source" "$copy"
     # The dependencies that are built already, which saves half of the time. Cargo rebuilds the workspace's own packages,
     # because their sources get a later time than any of these files.
-    if [ -d "$BUILT/deps" ]; then
-        (cd "$BUILT" && find .fingerprint build deps/{lib*,*.d} -prune ! -name '*redisraft*' -print0 |
-            sort -zu | xargs -0 cp -a --parents -t "$copy")
+    if [ -d "$BUILT/build" ]; then
+        (cd "$BUILT" && find build/* -prune ! -name '*redisraft*' -exec cp -a --parents -t "$copy" {} +)
     fi
     git archive "$commit" | tar -x --touch -C "$home/source"
-    # In 0.3.0 and 0.4.0, one line lacks a type that Rust infers only since 1.95. The type changes no behaviour.
-    cache="$home/source/src/redis/clients/slots/cache.rs"
-    [ ! -e "$cache" ] || sed -i 's/&\[b"SET", KEY,/\&[b"SET".as_slice(), KEY,/' "$cache"
-    # Only the tests' client uses this crate. Its later versions bring ICU, which changes the features of `syn`, and so
-    # most of the copied dependencies would be built again. Today's Cargo.lock has this version too.
-    cargo update --quiet --manifest-path "$home/source/Cargo.toml" idna_adapter --precise 1.0.0
+    # The copied dependencies fit only today's versions. Cargo adds those of which the release needs another major version.
+    cp Cargo.lock "$home/source/"
     # Few tests load this module, so optimising it would take longer than it saves.
     for package in cluster linearizability redisraft{,-consensus,-resp,-storage}; do
         [ "$TEST_PROFILE" != checks ] || unoptimised+=(--config "profile.checks.package.$package.opt-level=0")
     done
     # A build for tests has the same features of the dependencies.
-    (cd "$home/source" && CARGO_TARGET_DIR="$home/build" cargo_build_tests "${unoptimised[@]}" --quiet --locked --test tidy)
-    mv "$copy/deps/libredisraft.so" "$home/"
+    module="$(cd "$home/source" && CARGO_TARGET_DIR="$home/build" module_of_tests "${unoptimised[@]}")"
+    mv "$module" "$home/"
     rm -rf "$home/source" "$home/build"
 }
 

@@ -150,12 +150,15 @@ make_room_for_tests() {
     ulimit -Sn 16384 2>/dev/null || ulimit -Sn "$(ulimit -Hn)"
 }
 
+# module_of_tests [ARGUMENT ..]: builds the module as for the tests, and prints its path. Cargo leaves a library that only
+# tests need in a directory that is named by a hash.
+module_of_tests() {
+    cargo_build_tests "$@" --quiet --test tidy --message-format=json-render-diagnostics | grep -o '/[^"]*/libredisraft\.so'
+}
+
 # export_module: sets REDISRAFT_SO, unless it names a module already, to that of the tests, which is not built a second time.
 export_module() {
-    if [ -z "${REDISRAFT_SO:-}" ]; then
-        cargo_test --quiet --no-run --test tidy
-        REDISRAFT_SO="$BUILT/deps/libredisraft.so"
-    fi
+    [ -n "${REDISRAFT_SO:-}" ] || REDISRAFT_SO="$(module_of_tests)"
     REDISRAFT_SO="$(realpath "$REDISRAFT_SO")"
     export REDISRAFT_SO
 }

@@ -7,7 +7,7 @@ use redisraft_storage::log::{Entry, Kind, Log, WriteRequest};
 
 /// A cluster of one whose server has the stand-in for other modules.
 fn lone_voter() -> Cluster {
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     let server_arguments = Some(format!("--loadmodule {} types", library.display()));
     Cluster::start_with(&Options { size: 1, server_arguments, ..Options::default() })
 }

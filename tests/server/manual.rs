@@ -104,7 +104,7 @@ pub fn follow(script: &str, names: &[&str], hosts: &mut impl Hosts) -> String {
     bash.args(["-c", &format!("exec 2>&1; declare -A PORTS=({ports}) HOMES=({homes}){PRELUDE}{script}")]);
     bash.current_dir(hosts.at(0).directory());
     bash.env("HOST", names[0]).env("ORDERS", orders.path()).process_group(0).stdin(Stdio::null());
-    bash.env("PATH", path_with_tool());
+    bash.env("PATH", cluster::built::search_path());
     let mut shell = Shell(bash.stdout(File::create(&output).expect("a file")).spawn().expect("bash"));
     wait_for(&script, 20 * PATIENCE, || {
         for (index, name) in names.iter().enumerate() {
@@ -114,13 +114,6 @@ pub fn follow(script: &str, names: &[&str], hosts: &mut impl Hosts) -> String {
     });
     (0..names.len()).for_each(|index| restart_if_ended(hosts.at(index)));
     fs::read_to_string(output).expect("the output")
-}
-
-/// The search path for programs, led by the directory of the `raftlog-tool` that was built with this test.
-fn path_with_tool() -> String {
-    let test = std::env::current_exe().expect("the path of this test");
-    let profile = test.ancestors().nth(2).expect("the test lies in <profile>/deps").display();
-    format!("{profile}:{profile}/tool/debug:{}", std::env::var("PATH").unwrap_or_default())
 }
 
 fn supervise(server: &mut Server, order: &Path) {

@@ -9,7 +9,7 @@ use cluster::{
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 fn options(settings: &[&str]) -> Options {
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     Options {
         proxied: true,
         module_arguments: ["leader-wait-ms=60000"].iter().chain(settings).map(|it| it.to_string()).collect(),

@@ -45,7 +45,7 @@ fn outputs(clients: Vec<TcpStream>) -> Vec<String> {
 }
 
 fn with_other_module() -> Options {
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     Options {
         proxied: true,
         module_arguments: vec!["election-timeout=2000".into()],

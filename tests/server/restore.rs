@@ -169,7 +169,7 @@ fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
 #[test]
 fn bad_input_changes_nothing_and_gets_its_reason() {
     let _serial = serial(seconds(300));
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     let server_arguments = Some(format!("--loadmodule {} types", library.display()));
     let mut cluster = Cluster::start_with(&Options { size: 1, server_arguments, ..Options::default() });
     let (mut client, home) = (cluster.connect(0), cluster.server_at(0).directory().to_path_buf());

@@ -7,6 +7,7 @@ use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use cluster::built::program;
 use cluster::machine::{in_private_network, Machine};
 use cluster::{
     free_port, module_library, peer_port, redis_server, seconds, serial, wait_for, Client, Connection,
@@ -15,19 +16,6 @@ use cluster::{
 use tempfile::TempDir;
 
 const NAME: &str = "redis-raft-sandbox";
-
-/// The program that was built with the tests of the workspace, or else one that is built apart from `package`.
-pub fn program(package: &str, name: &str) -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let profile = test.ancestors().nth(2).expect("the test lies in <profile>/deps");
-    if profile.join(name).exists() {
-        return profile.join(name);
-    }
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--quiet", "--package", package, "--target-dir"]).arg(profile.join("tool"));
-    assert!(cargo.status().unwrap().success(), "{package} cannot be built");
-    profile.join("tool/debug").join(name)
-}
 
 /// A directory with the program in `debug/`, and in `tmp/` the files of its sandboxes. Dropping it ends them.
 pub struct Home(TempDir);

@@ -140,7 +140,7 @@ fn a_cache_on_a_follower_stays_fresh_whichever_node_leads() {
 }
 
 fn start_with_other_module() -> Cluster {
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     let arguments = CALM.iter().chain(&["follower-proxy=yes", "leader-wait-ms=60000"]);
     let module_arguments = arguments.map(|it| it.to_string()).collect();
     let server_arguments = Some(format!("--loadmodule {}", library.display()));

@@ -70,7 +70,7 @@ impl Files<'_> {
         else {
             return false;
         };
-        let hash = format!("#{:x}", Sha256::digest(last.joined()));
+        let hash = format!("#{}", redisraft_text::hex(&Sha256::digest(last.joined())));
         let rules = user.value.split(' ').filter(|rule| !["sanitize-payload", "alldbs"].contains(rule));
         rules.eq(["default", "on", &hash, "~*", "&*", "+@all"])
     }
@@ -206,7 +206,8 @@ mod tests {
     fn what_an_included_file_gives_is_not_repeated() {
         let included = "loadmodule /raft.so\nrequirepass pw\nraft.cluster-password pw\nmaxmemory 1024mb\n\
                         raft.election-timeout 1s\nraft.seeds b:1\nraft.seeds a:1\nport 1";
-        let user = format!("user default on sanitize-payload #{:x} ~* &* +@all", Sha256::digest("pw"));
+        let hash = redisraft_text::hex(&Sha256::digest("pw"));
+        let user = format!("user default on sanitize-payload #{hash} ~* &* +@all");
         let copies = format!(
             "maxmemory 1gb\nrequirepass \"pw\"\nraft.cluster-password \"(hidden 0f)\"\nraft.election-timeout 1000\n\
              raft.seeds \"b:1,a:1\"\n{user}\nloadmodule /raft.so\n"

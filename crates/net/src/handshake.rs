@@ -23,7 +23,7 @@
 //! Nonces and proofs travel as lower-case hexadecimal.
 
 use crate::tls::Binding;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use redisraft_resp::encode_command;
 use redisraft_storage::limits::{Secret, CLUSTER_ID_BYTES};
 use redisraft_text::{from_hex, hex};

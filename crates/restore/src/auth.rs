@@ -68,7 +68,7 @@ impl Claim {
     pub fn job_token(&self) -> String {
         let mut bytes = Vec::new();
         encode_command(&mut bytes, &self.words().each_ref().map(Vec::as_slice));
-        format!("{:x}", Sha256::digest(bytes))
+        redisraft_text::hex(&Sha256::digest(bytes))
     }
 }
 

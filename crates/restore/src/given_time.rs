@@ -4,7 +4,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 const FORMS: &str =
     "write 2026-12-23T14:05, 2026-12-23T14:05:30+01:00, '23 Dec 2026 14:05:30.123', 14:05 for today, \
@@ -93,7 +93,7 @@ impl Here {
         }
         // Days and longer units are those of the calendar, and need the zone.
         let earlier = self.now.checked_add(span).or_else(|_| {
-            let earlier = self.now.to_zoned(self.zone()?).checked_add(span);
+            let earlier = self.now.to_zoned_datetime(self.zone()?).checked_add(span);
             earlier.map(|earlier| earlier.timestamp()).map_err(|error| error.to_string())
         });
         Some(earlier)
@@ -107,7 +107,9 @@ impl Here {
             .ok()
             .and_then(|pieces| pieces.to_numeric_offset())
             .map_or(Ok(()), check_offset)?;
-        if let Ok(time) = iso.parse().or_else(|_| text.parse::<Zoned>().map(|zoned| zoned.timestamp())) {
+        if let Ok(time) =
+            iso.parse().or_else(|_| text.parse::<ZonedDateTime>().map(|zoned| zoned.timestamp()))
+        {
             return Ok(time);
         }
         let mut words = words.to_vec();
@@ -126,7 +128,7 @@ impl Here {
             Some(zone) => (zone.to_fixed_offset().map_or(Ok(()), check_offset).map(|()| zone)?, None),
             None => (self.zone()?, name),
         };
-        let civil = civil(&words, self.now.to_zoned(zone.clone()).date())?;
+        let civil = civil(&words, self.now.to_zoned_datetime(zone.clone()).date())?;
         if weekday.is_some_and(|weekday| weekday != civil.weekday()) {
             return Err(format!("{} is a {:?}", civil.date(), civil.weekday()));
         }

@@ -1,6 +1,6 @@
 //! `redis-raft token`: makes a token from this node's files, and creates the users of a gateway's token.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use redisraft_resp::{info_field, Reply};
 use sha2::Sha256;
 

@@ -73,18 +73,8 @@ pub fn find_entry(log: &Path, marker: &[u8]) -> Option<u64> {
     index
 }
 
-/// Runs `raftlog-tool` with these arguments: the one that was built with the tests of the workspace, or else one that is
-/// built apart, because a plain build of the tool replaces the module by a library without it.
+/// Runs `raftlog-tool` with these arguments.
 pub fn raftlog_tool(arguments: &[&str]) -> Output {
-    let test = std::env::current_exe().expect("the path of this test");
-    let profile = test.ancestors().nth(2).expect("the test lies in <profile>/deps");
-    // A binary lies beside the tool.
-    let built = [profile.join("raftlog-tool"), test.with_file_name("raftlog-tool")];
-    if let Some(built) = built.iter().find(|path| path.exists()) {
-        return Command::new(built).args(arguments).output().expect("the tool can be started");
-    }
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["run", "--quiet", "--package", "raftlog-tool", "--target-dir"]).arg(profile.join("tool"));
-    command.arg("--").args(arguments).current_dir(super::repository());
-    command.output().expect("cargo can be started")
+    let tool = super::built::program("raftlog-tool", "raftlog-tool");
+    Command::new(tool).args(arguments).output().expect("the tool can be started")
 }

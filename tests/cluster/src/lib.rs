@@ -10,6 +10,7 @@
 //! * [`machine`] gives servers machines of their own, whose cables can be pulled.
 //! * [`hand_over`] helps tests of `RAFT.TRANSFER_LEADER` cope with a slow election.
 //! * [`require!`] states what a test needs.
+//! * [`built`] finds the modules and programs that Cargo has built.
 //! * [`damage`] flips bits in the files of a log and reads them back;
 //! * [`load`] writes while something is being broken; [`history`] judges what clients saw.
 //!
@@ -17,6 +18,7 @@
 //! that hangs. The environment variables are `REDISRAFT_SO` (the module), `REDIS_SERVER` (the server binary)
 //! and `FULL=1` (the long form of the fault loops).
 
+pub mod built;
 mod client;
 pub mod damage;
 mod deployment;
@@ -41,6 +43,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+pub use built::module_library;
 pub use client::{Client, Failure};
 pub use deployment::Deployment;
 pub use filler::Filler;
@@ -50,9 +53,7 @@ pub use libraries::libraries;
 pub use ports::{free_port, peer_port};
 pub use proxy::{Fault, Proxy};
 pub use require::skip;
-pub use server::{
-    can_mount, fetched_server, mixed_in, module_library, preferred_server, redis_server, server_name,
-};
+pub use server::{can_mount, fetched_server, mixed_in, preferred_server, redis_server, server_name};
 pub use server::{Account, Server, Setup};
 pub use wait::{holds_within, wait_for};
 pub use watchdog::{serial, Serial};

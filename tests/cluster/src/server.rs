@@ -14,6 +14,7 @@ use nix::sys::signal::{kill, Signal};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
+use super::built::module_library;
 use super::machine::Machine;
 use super::wire::Connection;
 use super::{free_port, holds_within, wait_for, watchdog, PATIENCE};
@@ -57,36 +58,6 @@ pub fn fetched_server(name: &str) -> PathBuf {
 /// That fetched server, unless `REDIS_SERVER` chooses one.
 pub fn preferred_server(name: &str) -> Option<PathBuf> {
     std::env::var_os("REDIS_SERVER").is_none().then(|| fetched_server(name))
-}
-
-/// The module: `REDISRAFT_SO`, or what cargo built for this test run.
-///
-/// Cargo builds the library of the package in all its crate types before an integration test, and puts the
-/// shared object into `target/<profile>/deps/`, beside the test executable; the copy one level up is made by
-/// `cargo build` only and may be older. The newer of the two is taken. Examples live in a third directory, binaries
-/// beside the copy.
-///
-/// # Panics
-/// When there is no module.
-pub fn module_library() -> PathBuf {
-    static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(find_module).clone()
-}
-
-fn find_module() -> PathBuf {
-    if let Ok(path) = std::env::var("REDISRAFT_SO") {
-        return fs::canonicalize(&path).unwrap_or_else(|error| panic!("REDISRAFT_SO={path}: {error}"));
-    }
-    let executable = std::env::current_exe().expect("the test knows its own path");
-    let above = executable.ancestors().skip(1).take(2);
-    above
-        .flat_map(|profile| ["deps", "."].map(|directory| profile.join(directory).join("libredisraft.so")))
-        .filter_map(|path| Some((fs::metadata(&path).ok()?.modified().ok()?, path)))
-        .max()
-        .map(|(_, path)| path)
-        .expect(
-            "no libredisraft.so in the target directory: build with the default features or set REDISRAFT_SO",
-        )
 }
 
 /// Whether this account may mount a disk of its own, which [`Setup::disk_mb`] needs.

@@ -59,9 +59,7 @@ impl Release {
             .replace("/etc/raft", &format!("{home}/etc/raft"))
             .replace("/run/raft", &format!("{}/run", pod.display()))
             .replace("/data/", &format!("{}/data/", pod.display()));
-        let test = std::env::current_exe().unwrap();
-        let profile = test.ancestors().nth(2).unwrap().display();
-        let path = format!("{home}/bin:{profile}:{profile}/tool/debug:{}", std::env::var("PATH").unwrap());
+        let path = format!("{home}/bin:{}", cluster::built::search_path());
         let mut bash = Command::new("timeout");
         bash.args(["120", "bash", "-c", &script])
             .current_dir(pod)

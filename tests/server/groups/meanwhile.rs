@@ -37,7 +37,7 @@ fn succeeds(held: HeldMove, all: &Deployment) {
 #[test]
 fn keys_that_change_after_their_copy_reach_the_target_and_its_external_replica() {
     let _serial = serial(PATIENCE);
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     change_during_a_move(&CHANGES, None);
     // Beside an unknown module, strings move in another form.
     change_during_a_move(&CHANGES_BY_A_MODULE, Some(format!("--loadmodule {} types", library.display())));

@@ -85,7 +85,7 @@ fn broken(setup: Setup, after_write: usize) -> Setup {
         _ if info["redis_version"].starts_with("7.0.") => 2,
         _ => 16,
     };
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     setup.server_arguments(&format!("--loadmodule {} {}", text(&library), write + after_write))
 }
 

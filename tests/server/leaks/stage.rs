@@ -103,7 +103,7 @@ impl Stage {
         // Timeouts and expiries come sooner. Redis 8 polls for its threads at each tick, which is slow on a busy machine.
         let mut arguments = format!("--hz {}", if plan.io_threads { 10 } else { 100 });
         if plan.other_module {
-            let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+            let library = cluster::built::other_module();
             arguments += &format!(" --loadmodule {}", text(&library));
         }
         let mut options = Options {

@@ -260,7 +260,7 @@ fn what_is_not_known_or_too_long_is_rolled_back_by_a_reload() {
 #[test]
 fn a_node_with_an_unknown_module_is_rolled_back_by_a_reload() {
     let _serial = serial(seconds(300));
-    let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+    let library = cluster::built::other_module();
     let server_arguments = Some(format!("--loadmodule {} types", library.display()));
     let mut stage = Stage::of(Cluster::start_with(&Options { server_arguments, ..options() }));
     stage.depose(&[]);

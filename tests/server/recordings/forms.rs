@@ -8,7 +8,7 @@ use super::nodes::{SOURCE, WITNESS};
 use super::stored::CLUSTER_ID;
 use super::tap::{is_note, Call, Message};
 use super::Release;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use redisraft_frontend::registry::Request;
 use redisraft_frontend::slots::Map;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};

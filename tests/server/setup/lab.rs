@@ -11,7 +11,8 @@ use cluster::{module_library, redis_server, wait_for, PATIENCE};
 use tempfile::TempDir;
 
 use crate::manual::block;
-use crate::sandbox::{leads_into, processes_where, program, signal};
+use crate::sandbox::{leads_into, processes_where, signal};
+use cluster::built::program;
 
 /// The machines have no packages.
 const PRELUDE: &str = "apt() { :; }";

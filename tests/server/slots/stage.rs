@@ -24,7 +24,7 @@ pub fn node(port: u16) -> Vec<Node> {
 impl Stage {
     /// Three nodes with the stand-in for other modules, which are no group yet.
     pub fn before_init() -> Stage {
-        let library = std::env::current_exe().expect("a path").with_file_name("libother_module.so");
+        let library = cluster::built::other_module();
         let mut cluster = Cluster::start_with(&Options {
             proxied: true,
             module_arguments: vec!["leader-wait-ms=60000".into()],

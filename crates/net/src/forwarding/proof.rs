@@ -11,7 +11,7 @@
 
 use crate::handshake::fresh_nonce;
 use crate::PeerIdentity;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex};
 use sha2::Sha256;

@@ -78,7 +78,7 @@ impl<'d> Parsed<'d> {
         let (signed_bytes, _algorithm) = (certificate.tlv_bytes()?, certificate.tlv_bytes()?);
         let signature = certificate.decode::<BitStringRef>()?.raw_bytes();
         let mut fields = inside(AnyRef::from_der(signed_bytes)?)?;
-        if fields.peek_tag()?.is_context_specific() {
+        if Tag::peek(&fields)?.is_context_specific() {
             fields.tlv_bytes()?; // the version
         }
         let (_serial, _algorithm, issuer) = (fields.tlv_bytes()?, fields.tlv_bytes()?, fields.tlv_bytes()?);

@@ -1,7 +1,7 @@
 //! How the peer port treats unauthenticated connections, faulty peers and peers of other clusters.
 
 use crate::support::*;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use redisraft_net::limits::MAX_UNAUTHENTICATED_LINKS;
 use redisraft_net::{Event, PeerIdentity, Rejection, PROTOCOL_VERSION};
 use redisraft_resp::limits::MAX_FRAME_BYTES;

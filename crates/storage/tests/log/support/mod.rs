@@ -434,7 +434,7 @@ impl DiskFile for Flickering {
         read_only()
     }
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        let left = self.looks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |looks| looks.checked_sub(1));
+        let left = self.looks.try_update(Ordering::SeqCst, Ordering::SeqCst, |looks| looks.checked_sub(1));
         let file = if left.is_ok() { &self.before } else { &self.after };
         bytes.copy_from_slice(&file[offset as usize..][..bytes.len()]);
         Ok(())
