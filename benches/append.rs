@@ -8,8 +8,8 @@ mod support;
 
 use std::time::Duration;
 
-use criterion::{criterion_group, criterion_main, Criterion, Throughput};
-use support::{Appender, Floor, BATCHES};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use support::{Appender, BATCHES, Floor};
 
 fn append(criterion: &mut Criterion) {
     let directory = support::directory();

@@ -9,11 +9,11 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use criterion::{criterion_group, criterion_main, Criterion};
+use criterion::{Criterion, criterion_group, criterion_main};
 use hdrhistogram::Histogram;
-use nix::fcntl::{posix_fadvise, PosixFadviseAdvice};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use redisraft::log::{Log, Options};
-use support::{tell, Appender, ENTRY_BYTES};
+use support::{Appender, ENTRY_BYTES, tell};
 
 const ENTRIES: u64 = 1_000_000;
 /// Has no factor in common with `ENTRIES`, so that reads at this distance visit every entry before they repeat one.

@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use cluster::{number_of, seconds, wait_for, Cluster, Options};
+use cluster::{Cluster, Options, number_of, seconds, wait_for};
 
 fn main() {
     let megabytes = number_of("MEGABYTES", 1023) as usize;

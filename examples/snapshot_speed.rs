@@ -6,12 +6,12 @@
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::{seconds, wait_for, Cluster, Connection, Options, Server, Setup};
+use cluster::{Cluster, Connection, Options, Server, Setup, seconds, wait_for};
 use redisraft::log::{Entry, Kind, Log, Options as LogOptions, Reader, WriteRequest};
 use redisraft_model::settings::Settings;
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use redisraft_introspection::help;
-use redisraft_model::settings::{Kind, Setting, Value, SETTINGS};
+use redisraft_model::settings::{Kind, SETTINGS, Setting, Value};
 use redisraft_net::Rejections;
 
 /// No source file is longer.

@@ -9,11 +9,11 @@ mod support;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use criterion::{criterion_group, criterion_main, Criterion, Throughput};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use okaywal::{Configuration, LogVoid, WriteAheadLog};
 use protobuf::descriptor::UninterpretedOption;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
-use support::{Appender, Floor, BATCHES};
+use support::{Appender, BATCHES, Floor};
 
 /// Both peers: as long as the segments of this log.
 const FILE_BYTES: u64 = 64 << 20;

@@ -34,11 +34,7 @@ targets!(
 /// `fuzz/`, whichever of the two packages has built this file.
 fn home() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    if package.join("fuzz_targets").is_dir() {
-        package.into()
-    } else {
-        package.join("fuzz")
-    }
+    if package.join("fuzz_targets").is_dir() { package.into() } else { package.join("fuzz") }
 }
 
 fn main() {

@@ -1,16 +1,16 @@
 //! Backups: the names of their files, files of entries, labelled dumps, and damaged folders.
 
-use crate::disk::{Files, MemoryDisk};
-use crate::input::{flip, words, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::disk::{Files, MemoryDisk};
+use crate::input::{Input, flip, words};
+use crate::memory::within;
 use crc_fast::CrcAlgorithm;
-use redisraft_backup::{copy_status, BackupError, Catalog, Dump, Moment, Reach, Writer};
+use redisraft_backup::{BackupError, Catalog, Dump, Moment, Reach, Writer, copy_status};
 use redisraft_model::records::restore_point::RestorePoint;
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_storage::log::disk::{Disk, FileHandle, Mode};
 use redisraft_storage::log::{Entry, Kind};
-use redisraft_storage::snapshot::{config_field, copy_with_config, split_config, GivenDump, Id, Label};
+use redisraft_storage::snapshot::{GivenDump, Id, Label, config_field, copy_with_config, split_config};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

@@ -1,13 +1,13 @@
 //! The local server's replication stream on the leader: the handshake, and the effects, marks and databases in it.
 
-use crate::input::{pieces, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::input::{Input, pieces};
+use crate::memory::within;
 use redisraft_model::records::implicit_deletions::without_causes;
-use redisraft_net::fuzz::Capture as Link;
 use redisraft_net::CaptureRequest;
+use redisraft_net::fuzz::Capture as Link;
 use redisraft_node::replication::capture::{Capture, CaptureError, Mark, Piece};
-use redisraft_resp::{encode_command, parse_command, Limits};
+use redisraft_resp::{Limits, encode_command, parse_command};
 
 /// Handshake or stream, length of a piece, and then what arrives.
 pub fn check(data: &[u8]) {

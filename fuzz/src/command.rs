@@ -1,9 +1,9 @@
 //! RESP commands: one parser for peers, unauthenticated connections and the local server.
 
+use crate::Seeds;
 use crate::input::Input;
 use crate::memory::within;
-use crate::Seeds;
-use redisraft_resp::{encode_command, parse_command, CommandParser, Limits, RespError};
+use redisraft_resp::{CommandParser, Limits, RespError, encode_command, parse_command};
 use std::ops::Range;
 
 /// Bounds small enough to be met.

@@ -1,11 +1,11 @@
 //! The commands in the payload of an entry, as `raftlog-tool` shows them, and as they are rewritten for a server.
 
+use crate::Seeds;
 use crate::input::{self, Input};
 use crate::memory::within;
-use crate::Seeds;
 use redisraft_frontend::replay::append_only::Replay;
 use redisraft_model::records::implicit_deletions::Cause;
-use redisraft_model::records::receipts::{effects_length, is_control_record, Scanner};
+use redisraft_model::records::receipts::{Scanner, effects_length, is_control_record};
 use redisraft_net::{Aside, BatchName, Delimiter, Endorsement, Framing, Tag};
 use redisraft_node::replication::feed::Feed;
 use redisraft_resp::encode_command;
@@ -20,8 +20,8 @@ mod keys;
 #[path = "../../raftlog-tool/src/pattern.rs"]
 mod pattern;
 
-use commands::{damage, EffectKeys};
-use redisraft_resp::{effects, Effect};
+use commands::{EffectKeys, damage};
+use redisraft_resp::{Effect, effects};
 
 /// Payload; with a form of 1 a pattern of a length, the pattern, and what is matched.
 pub fn check(data: &[u8]) {

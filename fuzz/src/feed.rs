@@ -1,11 +1,11 @@
 //! The commands that a following server sends to the feed: `PING`, `REPLCONF`, `PSYNC` and acknowledgements.
 
-use crate::input::{pieces, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::input::{Input, pieces};
+use crate::memory::within;
+use redisraft_net::Event;
 use redisraft_net::fuzz::Feed;
 use redisraft_net::limits::MAX_FEED_COMMAND_BYTES;
-use redisraft_net::Event;
 use redisraft_resp::encode_command;
 
 /// Length of a piece, and then what arrives.

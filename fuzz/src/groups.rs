@@ -1,20 +1,20 @@
 //! Groups and moves of slots: the map, the records of a move, `RAFT.STEP`, and what administrators type.
 
-use crate::errors::one_short_line;
-use crate::input::{conversation, conversation_seed, encoded, words, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::errors::one_short_line;
+use crate::input::{Input, conversation, conversation_seed, encoded, words};
+use crate::memory::within;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_frontend::shared_config::gossip::UsersCall;
-use redisraft_frontend::slots::migrations::{translate, Translation};
-use redisraft_frontend::slots::{check_name, Arrival, Group, Hidden, Map, Slots, COUNT};
+use redisraft_frontend::slots::migrations::{Translation, translate};
+use redisraft_frontend::slots::{Arrival, COUNT, Group, Hidden, Map, Slots, check_name};
 use redisraft_groups::admin::{AdminCommand, GroupRequest};
 use redisraft_groups::fuzz::{Backlog, GroupMetadata, Record};
 use redisraft_groups::status::{self, Heard};
-use redisraft_groups::step::{slices, Step};
+use redisraft_groups::step::{Step, slices};
 use redisraft_groups::steps::{Context, GroupServer, Steps};
 use redisraft_model::status::Status;
-use redisraft_resp::{key_slot, parse_reply, Reply};
+use redisraft_resp::{Reply, key_slot, parse_reply};
 use sha2::{Digest, Sha256};
 use std::ffi::CStr;
 use std::rc::Rc;

@@ -1,9 +1,9 @@
 //! Both sides of the handshake between peers, and the data that follows it.
 
-use crate::input::{flip, pieces, Input};
-use crate::memory::within;
 use crate::Seeds;
-use redisraft_net::fuzz::{sent, Accepted, Dialled};
+use crate::input::{Input, flip, pieces};
+use crate::memory::within;
+use redisraft_net::fuzz::{Accepted, Dialled, sent};
 use redisraft_net::limits::MAX_UNAUTHENTICATED_QUEUE_BYTES;
 use redisraft_net::{Event, OutFrame, PeerIdentity};
 use redisraft_resp::encode_command;
@@ -67,10 +67,12 @@ fn proven_peer(step: u8, bytes: &[u8]) {
     let frames = |step| {
         let mut accepted = Accepted::proven(identity(ACCEPTOR), DIALLER);
         let end = pieces(bytes, step).find_map(|piece| accepted.receive(piece).err());
-        assert!(accepted
-            .events()
-            .iter()
-            .all(|event| matches!(event, Event::Peer { from, .. } if from.id == DIALLER)));
+        assert!(
+            accepted
+                .events()
+                .iter()
+                .all(|event| matches!(event, Event::Peer { from, .. } if from.id == DIALLER))
+        );
         (format!("{:?}", accepted.events()), end)
     };
     assert_eq!(frames(step), frames(u8::MAX));

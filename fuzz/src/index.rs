@@ -1,11 +1,11 @@
 //! Index files: valid lines round-trip, damaged ones are skipped, and records are checked against them.
 
-use crate::input::{flip, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::input::{Input, flip};
+use crate::memory::within;
 use redisraft_storage::log::index_file::{
-    decode_header, encode_header, entries, first_behind, Comparison, Frame, FrameBuilder, Frames, IndexEntry,
-    INDEX_HEADER_BYTES,
+    Comparison, Frame, FrameBuilder, Frames, INDEX_HEADER_BYTES, IndexEntry, decode_header, encode_header,
+    entries, first_behind,
 };
 use redisraft_storage::log::record::RecordType;
 

@@ -95,7 +95,7 @@ pub fn encoded(commands: &[&str]) -> Vec<u8> {
 
 /// The whole commands at the start of `bytes`.
 pub fn commands(mut bytes: &[u8]) -> Vec<Vec<&[u8]>> {
-    use redisraft_resp::{parse_command, Limits};
+    use redisraft_resp::{Limits, parse_command};
     let (mut commands, mut ranges) = (Vec::new(), Vec::new());
     while let Ok(Some(length)) = parse_command(bytes, &Limits::STREAM, &mut ranges) {
         commands.push(ranges.iter().map(|range| &bytes[range.clone()]).collect());

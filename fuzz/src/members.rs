@@ -1,8 +1,8 @@
 //! The members of a cluster, as entries and snapshots carry them.
 
-use crate::memory::within;
 use crate::Seeds;
-use redisraft_model::cluster::members::{needs_groups, Members};
+use crate::memory::within;
+use redisraft_model::cluster::members::{Members, needs_groups};
 use redisraft_resp::encode_command;
 
 /// The payload of a membership entry.

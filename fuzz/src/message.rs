@@ -1,23 +1,23 @@
 //! What peers send each other: the frame on the wire, and in it a message of any family.
 
+use crate::Seeds;
 use crate::input::Input;
 use crate::memory::within;
-use crate::Seeds;
 use bytes::Bytes;
 use redisraft_consensus::{Body, Message, Position};
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::dataset::rollback::{Key, KeyState};
-use redisraft_model::dataset::slices::{decode_items, encode_items, Item, Part};
+use redisraft_model::dataset::slices::{Item, Part, decode_items, encode_items};
 use redisraft_model::status::gateways::{GatewayMetadata, Gateways};
 use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
-use redisraft_net::fuzz::{received, sent};
 use redisraft_net::OutFrame;
+use redisraft_net::fuzz::{received, sent};
 use redisraft_node::frames::{
-    entry_meta, ComparisonFrame, Encoded, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata,
-    Presence, PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame,
-    SliceId, SnapshotFrame, WireError,
+    ComparisonFrame, Encoded, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence,
+    PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame, SliceId,
+    SnapshotFrame, WireError, entry_meta,
 };
-use redisraft_resp::{parse_command, Limits};
+use redisraft_resp::{Limits, parse_command};
 use redisraft_storage::log::{Entry, Kind, Secrets};
 use redisraft_storage::snapshot::{About, Id};
 

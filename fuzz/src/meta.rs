@@ -1,14 +1,14 @@
 //! META and the headers of segments: checksummed blocks of 4 KiB. Also the file of a rotation.
 
+use crate::Seeds;
 use crate::disk::MemoryDisk;
 use crate::input::Input;
 use crate::memory::within;
-use crate::Seeds;
-use redisraft_storage::log::meta::{choose, CopyState, Meta, META_BYTES};
+use redisraft_storage::log::meta::{CopyState, META_BYTES, Meta, choose};
 use redisraft_storage::log::segment::{
-    parse_file_name, segment_path, FileName, HeaderState, Owner, SegmentHeader, BLOCK_BYTES,
+    BLOCK_BYTES, FileName, HeaderState, Owner, SegmentHeader, parse_file_name, segment_path,
 };
-use redisraft_storage::log::{read_secrets, HardState, LogError, Secrets};
+use redisraft_storage::log::{HardState, LogError, Secrets, read_secrets};
 use std::path::Path;
 
 /// A form, and what fills a block; its checksum is made right, as the fuzzer cannot.
@@ -123,7 +123,7 @@ fn copies(mut input: Input) {
     let (damaged, at, mask) = (input.u8() % 16, usize::from(input.u16()) % BLOCK_BYTES, input.u8().max(1));
     let (old, new) = (sample(generation, &mut input), sample(generation + 1, &mut input));
     let mut bytes = [0; META_BYTES];
-    for (number, block) in bytes.chunks_exact_mut(BLOCK_BYTES).enumerate() {
+    for (number, block) in bytes.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().enumerate() {
         let copy = if number as u64 % 2 == generation % 2 { &old } else { &new };
         block.copy_from_slice(&copy.encode());
         if damaged >> number & 1 == 1 {

@@ -1,11 +1,11 @@
 //! Records of a segment, read in sequence and individually.
 
-use crate::disk::window;
-use crate::input::{flip, Input};
-use crate::memory::within;
 use crate::Seeds;
-use redisraft_storage::log::record::{record_bytes, Place, RecordHeader, RecordType, BATCH_START};
-use redisraft_storage::log::scan::{find_own_record, own_record_at, Behind, Found, Scanner, Step};
+use crate::disk::window;
+use crate::input::{Input, flip};
+use crate::memory::within;
+use redisraft_storage::log::record::{BATCH_START, Place, RecordHeader, RecordType, record_bytes};
+use redisraft_storage::log::scan::{Behind, Found, Scanner, Step, find_own_record, own_record_at};
 
 const SALT: u32 = 0x5A17;
 const PREV_CRC: u32 = 0xC4C;

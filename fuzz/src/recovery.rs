@@ -1,12 +1,12 @@
 //! Whole logs with any damage: read, opened, filled, written on and opened again.
 
+use crate::Seeds;
 use crate::disk::{Files, MemoryDisk};
 use crate::input::Input;
 use crate::memory::within;
-use crate::Seeds;
 use bytes::Bytes;
 use redisraft_storage::log::record::RecordType;
-use redisraft_storage::log::segment::{parse_file_name, FileName};
+use redisraft_storage::log::segment::{FileName, parse_file_name};
 use redisraft_storage::log::{
     CorruptEntry, Entry, HardState, Identity, InlineWriter, Kind, Log, LogError, Options, Reader, ScanEnd,
     WriteRequest,

@@ -1,13 +1,13 @@
 //! RESP replies to a node's own handshakes and requests: parsing them, and interpreting them during a join.
 
-use crate::memory::within;
 use crate::Seeds;
+use crate::memory::within;
 use redisraft_frontend::slots::Map;
 use redisraft_net::client::moved_to;
 use redisraft_net::is_cluster_id;
 use redisraft_node::runtime::invitation_of;
 use redisraft_resp::limits::{MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
-use redisraft_resp::{encode_command, parse_long_reply, parse_part, parse_reply, Reply, ReplyEnd};
+use redisraft_resp::{Reply, ReplyEnd, encode_command, parse_long_reply, parse_part, parse_reply};
 use redisraft_storage::limits::SECRET_BYTES;
 
 /// Places at which a reply is cut.
@@ -75,12 +75,12 @@ fn is_passed_on(bytes: &[u8]) {
 
 /// The reply to `RAFT.NODE INVITE`: an invitation, or who is to be asked in place of the one that answered.
 fn joins(reply: Reply, memory: usize) {
-    if let Reply::Error(error) = &reply {
-        if let Some(address) = within(memory, || moved_to(error, "[::1]:5001")) {
-            let (host, port) = address.rsplit_once(':').expect("a host and a port");
-            assert!(!host.is_empty() && port.parse::<u16>().is_ok(), "{address:?}");
-            assert_eq!(moved_to(&format!("MOVED 0 {address}"), "other:1"), Some(address));
-        }
+    if let Reply::Error(error) = &reply
+        && let Some(address) = within(memory, || moved_to(error, "[::1]:5001"))
+    {
+        let (host, port) = address.rsplit_once(':').expect("a host and a port");
+        assert!(!host.is_empty() && port.parse::<u16>().is_ok(), "{address:?}");
+        assert_eq!(moved_to(&format!("MOVED 0 {address}"), "other:1"), Some(address));
     }
     if let Some((id, cluster_id, members)) = within(memory, || invitation_of(reply)) {
         assert!(id > 0 && is_cluster_id(cluster_id.as_bytes()));

@@ -1,9 +1,9 @@
 //! Parses the replies of servers, seeds and the kernel: `INFO`, `CLIENT LIST`, `CLUSTER NODES`, `DEBUG DIGEST`,
 //! capabilities, and tables of `/proc`.
 
+use crate::Seeds;
 use crate::input::Input;
 use crate::memory::within;
-use crate::Seeds;
 use redisraft_admin::bootstrap::Standing;
 use redisraft_admin::import::Source;
 use redisraft_frontend::clients::client_list::Client;
@@ -171,7 +171,10 @@ pub fn seeds() -> Seeds {
         ("replica", "\x00role:slave\r\nmaster_replid:id\r\nmaster_repl_offset:99\r\n"),
         ("version", "\x00redis 8.8.0"),
         ("client", "\x01id=3 addr=127.0.0.1:1 name= idle=0 flags=N qbuf=26 argv-mem=10 cmd=client|list\n"),
-        ("node", "\x0107c37dfeb235213a872192d90877d0cd55635b91 h:1@2 myself,master - 0 0 1 connected 0-9 [5->-x]"),
+        (
+            "node",
+            "\x0107c37dfeb235213a872192d90877d0cd55635b91 h:1@2 myself,master - 0 0 1 connected 0-9 [5->-x]",
+        ),
         ("commit", "\x02COMMIT|id|7"),
         ("phase", "\x02LOGGING|7"),
         ("standing", "\x02name:a\nfounds:no\nprocess:1\nterms:a:1/1\npledge:a:1\nstage:member\ndetail:id\n"),

@@ -1,18 +1,18 @@
 //! Settings and addresses as users write them: arguments of the module, `CONFIG SET`, `host:port`, the members of a cluster
 //! that is recovered, configuration files, and the small files of a password, a bootstrap vote and trust settings.
 
+use crate::Seeds;
 use crate::errors::one_short_line;
 use crate::input::Input;
 use crate::memory::within;
-use crate::Seeds;
 use redisraft::recover::parse_members;
 use redisraft_admin::bootstrap::VoteFile;
 use redisraft_config::config_lines::{self, Line};
 use redisraft_config::rewritten_config::Files;
-use redisraft_config::saved_files::{cleaned, OwnLine};
+use redisraft_config::saved_files::{OwnLine, cleaned};
 use redisraft_config::{ignored_commands, options};
 use redisraft_model::cluster::address::HostPort;
-use redisraft_model::settings::{overrides, password_file, Kind, Setting, Settings, Value, SETTINGS};
+use redisraft_model::settings::{Kind, SETTINGS, Setting, Settings, Value, overrides, password_file};
 use redisraft_net::fuzz::trust;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! Snapshots: the sidecar, a damaged directory, parts that a peer sends in any order, and arbitrary bytes as a dump.
 
-use crate::disk::{Files, MemoryDisk};
-use crate::input::{flip, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::disk::{Files, MemoryDisk};
+use crate::input::{Input, flip};
+use crate::memory::within;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use redisraft_storage::snapshot::{About, Done, Draft, DumpHead, Id, Job, SnapshotError, Store};

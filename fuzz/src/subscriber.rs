@@ -1,8 +1,8 @@
 //! The gate's proof that the output for a subscriber holds only replies and recorded messages.
 
-use crate::input::{pieces, Input};
-use crate::memory::within;
 use crate::Seeds;
+use crate::input::{Input, pieces};
+use crate::memory::within;
 use redisraft_frontend::gate::fuzz::{Messages, Proof};
 use redisraft_frontend::gate::{Message, Origin};
 use redisraft_resp::encode_command;

@@ -1,20 +1,20 @@
 //! Shared users and settings: their records in the log, the commands that change them, `RAFT.USERS`, and ACL text.
 
-use crate::errors::one_short_line;
-use crate::input::{conversation, conversation_seed, words, Input};
-use crate::memory::within;
 use crate::Seeds;
-use redisraft_config::saved_files::{cleaned, own_rules, GRANTED};
+use crate::errors::one_short_line;
+use crate::input::{Input, conversation, conversation_seed, words};
+use crate::memory::within;
+use redisraft_config::saved_files::{GRANTED, cleaned, own_rules};
 use redisraft_frontend::keyspace::Commands;
-use redisraft_frontend::shared_config::gossip::{serve, Served};
-use redisraft_frontend::shared_config::{edit, is_shared, mistakes, users_of_file, AclScan};
+use redisraft_frontend::shared_config::gossip::{Served, serve};
+use redisraft_frontend::shared_config::{AclScan, edit, is_shared, mistakes, users_of_file};
 use redisraft_frontend::slots::Map;
 use redisraft_model::records::notifications::Item;
 use redisraft_model::shared_config::{
-    self, rules, Change, Edit, EditId, Scope, State, UsersAndSettings, SWITCH,
+    self, Change, Edit, EditId, SWITCH, Scope, State, UsersAndSettings, rules,
 };
 use redisraft_model::tap::{Question, SetClasses, TapResponse};
-use redisraft_resp::{parse_reply, Reply};
+use redisraft_resp::{Reply, parse_reply};
 
 /// A form, and then a change, commands, the rules of a user, an ACL file, or a reply of `ACL GETUSER`.
 pub fn check(data: &[u8]) {
@@ -129,10 +129,11 @@ fn call_of_group(state: &mut State, map: &Map, words: &[&[u8]]) {
         Ok(Served::Status(_)) => {}
         Ok(Served::Page(page)) => {
             let page = UsersAndSettings::decode(&page).expect("a page can be read");
-            assert!(page
-                .stamps
-                .keys()
-                .all(|name| !state.is_ahead_of(&page, name) && !state.is_behind(&page, name)));
+            assert!(
+                page.stamps
+                    .keys()
+                    .all(|name| !state.is_ahead_of(&page, name) && !state.is_behind(&page, name))
+            );
         }
         Ok(Served::Merges(edit)) => {
             let before = state.clone();
@@ -234,8 +235,7 @@ pub fn seeds() -> Seeds {
         push(&["USER ann 1 on", "STAMP ann 1 9 0"]),
         push(&["STAMP default 2 0 0"]),
     ];
-    let described =
-        "\x04*6\r\n$5\r\nflags\r\n*1\r\n$2\r\non\r\n$9\r\npasswords\r\n*1\r\n$2\r\nab\r\n$9\r\nselectors\r\n\
+    let described = "\x04*6\r\n$5\r\nflags\r\n*1\r\n$2\r\non\r\n$9\r\npasswords\r\n*1\r\n$2\r\nab\r\n$9\r\nselectors\r\n\
                      *1\r\n*2\r\n$8\r\ncommands\r\n$11\r\n+get alldbs\r\n";
     vec![
         ("change", format!("\0{}{}", resp(&change), resp(&["DEPLOYMENT d", "STAMP bob 1 0 0"])).into()),

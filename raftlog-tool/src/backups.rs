@@ -13,10 +13,10 @@ use redisraft_storage::log::{Entry, Kind, Log, ReadRecord};
 use serde::Serialize;
 
 use crate::cli::{BackupsArguments, ReportFormat};
-use crate::failure::{Failure, CLEAN, DAMAGE};
+use crate::failure::{CLEAN, DAMAGE, Failure};
 use crate::object::SCHEMA;
 use crate::source::{EntryState, Item};
-use crate::text::{self, file_name, size, Output};
+use crate::text::{self, Output, file_name, size};
 use crate::time::{self, Clock};
 
 /// The catalog of `directory` if that has backups and no log. Fails if they are of several clusters.
@@ -204,11 +204,7 @@ pub fn run(arguments: &BackupsArguments, output: &mut Output) -> Result<u8, Fail
 fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport, BackupError> {
     let shown = |second: Second| {
         let time = jiff::Timestamp::from_second(second).unwrap_or(jiff::Timestamp::MAX);
-        if arguments.format == ReportFormat::Json {
-            time.to_string()
-        } else {
-            time::local(time)
-        }
+        if arguments.format == ReportFormat::Json { time.to_string() } else { time::local(time) }
     };
     let backup = |Backup { path, index, term, time, bytes, .. }: &Backup| BackupReport {
         file: file_name(path),

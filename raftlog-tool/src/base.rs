@@ -61,12 +61,12 @@ impl Base {
                 label.index
             }
             (Some(label), _) => {
-                return Err(refuse(&format!("this is a backup of another cluster, {}", label.cluster_id)))
+                return Err(refuse(&format!("this is a backup of another cluster, {}", label.cluster_id)));
             }
             (None, None) => {
                 return Err(refuse(
                     "this dump does not name its entry: take a backup from raft.replication-port",
-                ))
+                ));
             }
         };
         Ok(Base { file, path, end: dump.end, index, shared })

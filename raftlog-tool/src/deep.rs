@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use redisraft_model::cluster::members::Members;
-use redisraft_storage::log::record::RecordType;
 use redisraft_storage::log::ReadRecord;
+use redisraft_storage::log::record::RecordType;
 use serde::Serialize;
 
 use crate::effects::damage;
@@ -31,8 +31,7 @@ pub struct Findings {
     pub count: u64,
 }
 
-const ADVICE_ENTRY: &str =
-    "the record's checksum is right, so it was written like this: report it, and compare with another node by \
+const ADVICE_ENTRY: &str = "the record's checksum is right, so it was written like this: report it, and compare with another node by \
      `raftlog-tool diff`";
 const ADVICE_INDEX: &str = "the next start makes it anew from the segment, as does `raftlog-tool repair \
                             --rebuild-index --apply`; check the disk";

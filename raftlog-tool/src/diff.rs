@@ -3,13 +3,13 @@
 use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::mpsc::{sync_channel, Receiver, SyncSender};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use redisraft_storage::log::CorruptEntry;
 use serde::Serialize;
 
 use crate::cli::{DiffArguments, ReportFormat};
-use crate::failure::{despite_damage, Failure, CLEAN, DAMAGE};
+use crate::failure::{CLEAN, DAMAGE, Failure, despite_damage};
 use crate::object::{RecordObject, SCHEMA};
 use crate::progress::Progress;
 use crate::select::TypeName;
@@ -143,10 +143,10 @@ fn summarize(source: &mut Source, first: u64, sender: &SyncSender<Result<Vec<Sum
         Ok(ControlFlow::Continue(()))
     });
     let _ = sender.send(Ok(lot));
-    if let Err(error) = read {
-        if !error.is_of_the_log() {
-            let _ = sender.send(Err(error));
-        }
+    if let Err(error) = read
+        && !error.is_of_the_log()
+    {
+        let _ = sender.send(Err(error));
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 
 use crate::cli::{DumpArguments, DumpFormat};
-use crate::failure::{despite_damage, Failure, CLEAN};
+use crate::failure::{CLEAN, Failure, despite_damage};
 use crate::follow;
 use crate::object::{RecordObject, SCHEMA};
 use crate::progress::Progress;
@@ -13,9 +13,9 @@ use crate::select::{Filter, TypeName};
 use crate::source::{EntryState, Item, Source};
 use crate::text::{self, Output};
 use redisraft_resp::effects;
-use redisraft_storage::log::record::{padding_bytes, Mark, RecordType, BATCH_START};
-use redisraft_storage::log::scan::Record;
 use redisraft_storage::log::CorruptEntry;
+use redisraft_storage::log::record::{BATCH_START, Mark, RecordType, padding_bytes};
+use redisraft_storage::log::scan::Record;
 
 pub fn run(arguments: &DumpArguments, output: &mut Output) -> Result<u8, Failure> {
     check(arguments)?;

@@ -5,20 +5,20 @@ use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::{SignedDuration, Timestamp};
-use redisraft_backup::{utc, BackupError, Catalog, Moment, Past};
+use redisraft_backup::{BackupError, Catalog, Moment, Past, utc};
 use redisraft_model::shared_config::Change;
 use redisraft_restore::past_dump::Progress::Reading;
 use redisraft_storage::log::record::RecordType;
-use redisraft_storage::log::{shell_word, Kind};
+use redisraft_storage::log::{Kind, shell_word};
 
 use crate::base::Base;
 use crate::cli::ExportArguments;
-use crate::effects::{damage, EffectKeys};
-use crate::failure::{Failure, CLEAN};
+use crate::effects::{EffectKeys, damage};
+use crate::failure::{CLEAN, Failure};
 use crate::progress::{Progress, Steps};
 use crate::resp_stream::RespStream;
-use crate::source::{Source, HOLE_ADVICE};
-use crate::text::{grouped, Output};
+use crate::source::{HOLE_ADVICE, Source};
+use crate::text::{Output, grouped};
 use crate::time::{self, Crossings};
 use crate::users::Users;
 use crate::{backups, rdb};
@@ -225,7 +225,8 @@ fn last_before(until: Timestamp, source: &mut Source) -> Result<u64, Failure> {
             time::local(next.time)
         ),
         (Some(next), None, _) => {
-            let last = crossings.before.map(|last| format!("entry {}, of {}", last.index, time::local(last.time)));
+            let last =
+                crossings.before.map(|last| format!("entry {}, of {}", last.index, time::local(last.time)));
             let (last, time) = (last.unwrap_or("no entry".into()), time::local(next.time));
             eprintln!("raftlog-tool: the export ends with {last}; the next is of {time}");
             return Ok(next.index - 1);
@@ -234,7 +235,9 @@ fn last_before(until: Timestamp, source: &mut Source) -> Result<u64, Failure> {
             "the last time in {directory} is {}, before {wanted}; take the log of a node that is up to date, or use --all if nothing was written since",
             time::local(last.time)
         ),
-        (None, _, None) => format!("{directory} holds no times, as leaders of release 0.1 log none; use --to"),
+        (None, _, None) => {
+            format!("{directory} holds no times, as leaders of release 0.1 log none; use --to")
+        }
     }))
 }
 
@@ -243,7 +246,9 @@ fn first_after(base: &Base, to: Option<u64>, source: &Source) -> Result<u64, Fai
     let (path, index, first) = (base.path.display(), base.index, source.outline.first_index);
     let to = to.unwrap_or(source.outline.last_index);
     Err(Failure::Usage(match () {
-        _ if index > to => format!("{path} is of entry {index}, later than the wanted entry {to}; take an older backup"),
+        _ if index > to => {
+            format!("{path} is of entry {index}, later than the wanted entry {to}; take an older backup")
+        }
         _ if index + 1 < first => format!(
             "{path} is of entry {index}, and the log begins at entry {first}; take a newer backup, and raise raft.log-keep-size"
         ),

@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use crate::backups;
 use crate::cli::{FindArguments, ListFormat};
-use crate::failure::{despite_damage, Failure, CLEAN};
+use crate::failure::{CLEAN, Failure, despite_damage};
 use crate::object::{CommandObject, SCHEMA};
 use crate::progress::Progress;
 use crate::select::Filter;
 use crate::source::{Item, Source};
 use crate::text::{self, Output};
-use redisraft_resp::{effects, Effect};
+use redisraft_resp::{Effect, effects};
 
 /// A command that was found. The key is in `command`, unless it concerns all keys.
 #[derive(Serialize)]

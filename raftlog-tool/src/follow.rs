@@ -8,7 +8,7 @@ use std::time::Duration;
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
 use redisraft_storage::log::record::RecordType;
 use redisraft_storage::log::scan::{Scanner, Step};
-use redisraft_storage::log::segment::{segment_path, HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES};
+use redisraft_storage::log::segment::{HeaderState, SEGMENT_HEADER_BYTES, SegmentHeader, segment_path};
 use redisraft_storage::log::window::Window;
 use redisraft_storage::log::{LogError, ReadRecord, ScanEnd};
 

@@ -3,7 +3,7 @@
 use clap::CommandFactory;
 
 use crate::cli::{CommandLine, CompletionsArguments, ManArguments};
-use crate::failure::{Failure, CLEAN};
+use crate::failure::{CLEAN, Failure};
 use crate::text::Output;
 
 pub fn completions(arguments: &CompletionsArguments, output: &mut Output) -> Result<u8, Failure> {

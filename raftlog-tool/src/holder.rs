@@ -62,8 +62,7 @@ mod tests {
 
     #[test]
     fn the_holder_is_found_by_device_and_inode() {
-        let table =
-            "1: POSIX  ADVISORY  WRITE 1 fd:01:77 0 EOF\n2: -> FLOCK  ADVISORY  WRITE 2 fd:01:77 0 EOF\n\
+        let table = "1: POSIX  ADVISORY  WRITE 1 fd:01:77 0 EOF\n2: -> FLOCK  ADVISORY  WRITE 2 fd:01:77 0 EOF\n\
                      3: FLOCK  ADVISORY  WRITE 3 fd:01:77 0 EOF\n";
         assert_eq!(find_in(table, 0xfd01, 77), Some(3));
         assert_eq!(find_in(table, 0xfd01, 78), None);

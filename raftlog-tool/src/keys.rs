@@ -79,7 +79,7 @@ impl Spec {
             Begin::At(position) => Some(position),
             Begin::Behind { word, from } => (from..length).find(|at| is(at, word)).map(|at| at + 1),
             Begin::Unknown => {
-                return (2..length.saturating_sub(1)).filter(|at| is(at, "STORE")).map(|at| at + 1).collect()
+                return (2..length.saturating_sub(1)).filter(|at| is(at, "STORE")).map(|at| at + 1).collect();
             }
         };
         let Some(begin) = begin.filter(|begin| *begin < length) else { return Vec::new() };

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use nix::unistd::{geteuid, Uid, User};
+use nix::unistd::{Uid, User, geteuid};
+use redisraft_storage::log::LogError;
 use redisraft_storage::log::disk::{Disk, SystemDisk};
 use redisraft_storage::log::meta::META_NAME;
-use redisraft_storage::log::LogError;
 
 use crate::failure::Failure;
 use crate::holder;

@@ -34,7 +34,7 @@ mod time;
 mod users;
 mod verify;
 
-use std::io::{self, stdout, BufWriter, Write};
+use std::io::{self, BufWriter, Write, stdout};
 use std::process::ExitCode;
 
 use anstream::AutoStream;

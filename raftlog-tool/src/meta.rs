@@ -2,15 +2,15 @@
 
 use std::io::Write;
 
-use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
-use redisraft_storage::log::meta::{choose, CopyState, Meta, META_BYTES, META_NAME};
-use redisraft_storage::log::segment::BLOCK_BYTES;
 use redisraft_storage::log::Reader;
+use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
+use redisraft_storage::log::meta::{CopyState, META_BYTES, META_NAME, Meta, choose};
+use redisraft_storage::log::segment::BLOCK_BYTES;
 use redisraft_storage::snapshot::Depth;
 use serde::Serialize;
 
 use crate::cli::{MetaArguments, ReportFormat};
-use crate::failure::{exit_code_of, Failure, CLEAN, DAMAGE};
+use crate::failure::{CLEAN, DAMAGE, Failure, exit_code_of};
 use crate::holder;
 use crate::object::SCHEMA;
 use crate::snapshots::{SnapshotObject, Snapshots};
@@ -96,7 +96,7 @@ pub fn run(arguments: &MetaArguments, output: &mut Output) -> Result<u8, Failure
     }
     let mut snapshot_line = None;
     if let Some(bytes) = read_whole(&path)? {
-        report.copies = bytes.chunks_exact(BLOCK_BYTES).enumerate().map(copy).collect();
+        report.copies = bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate().map(copy).collect();
         match choose(&path, &bytes) {
             Ok(read) => {
                 let snapshots = Snapshots::find(directory, &read.meta, Depth::Length)?;
@@ -140,9 +140,9 @@ fn read_whole(path: &std::path::Path) -> Result<Option<[u8; META_BYTES]>, Failur
     read().map_err(|source| Failure::File { verb: "read", path: path.to_path_buf(), source })
 }
 
-fn copy((block, bytes): (usize, &[u8])) -> Copy {
+fn copy((block, bytes): (usize, &[u8; BLOCK_BYTES])) -> Copy {
     let offset = block * BLOCK_BYTES;
-    match Meta::decode(bytes.try_into().expect("one block")) {
+    match Meta::decode(bytes) {
         CopyState::Valid(meta) => Copy { offset, state: "valid", generation: Some(meta.generation) },
         CopyState::Invalid => Copy { offset, state: "damaged", generation: None },
         CopyState::Newer { .. } => Copy { offset, state: "newer format", generation: None },

@@ -1,15 +1,15 @@
 //! The JSON objects of records.
 
 use redisraft_model::records::implicit_deletions::shown_words;
-use redisraft_storage::log::record::{Mark, RecordType, BATCH_START};
-use redisraft_storage::log::scan::Record;
 use redisraft_storage::log::CorruptEntry;
+use redisraft_storage::log::record::{BATCH_START, Mark, RecordType};
+use redisraft_storage::log::scan::Record;
 use serde::Serialize;
 
 use crate::select::TypeName;
 use crate::source::{EntryState, Item};
-use crate::text::{file_name, JsonBytes};
-use redisraft_resp::{effects, Effect};
+use crate::text::{JsonBytes, file_name};
+use redisraft_resp::{Effect, effects};
 
 /// Version of all JSON objects; grows when a field changes its meaning or goes away.
 pub const SCHEMA: u64 = 1;

@@ -2,14 +2,14 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::io::{stderr, stdout, IsTerminal};
+use std::io::{IsTerminal, stderr, stdout};
 use std::mem::discriminant;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use redisraft_restore::past_dump;
-use redisraft_storage::log::segment::{parse_file_name, FileName};
+use redisraft_storage::log::segment::{FileName, parse_file_name};
 
 /// Logs smaller than this are read before a bar could be seen.
 const LARGE_BYTES: u64 = 64 << 20;

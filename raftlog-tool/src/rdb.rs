@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use redisraft_restore::past_dump::{self, Progress};
-use redisraft_restore::{Recipe, PAST_FILE};
+use redisraft_restore::{PAST_FILE, Recipe};
 
 use crate::cli::ExportArguments;
 use crate::failure::Failure;
 use crate::progress::Steps;
-use crate::text::{grouped, Output};
+use crate::text::{Output, grouped};
 use crate::users::Users;
 
 const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];

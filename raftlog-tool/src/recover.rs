@@ -15,7 +15,7 @@ use redisraft_storage::log::{Identity, Options};
 use serde::Serialize;
 
 use crate::cli::{RecoverArguments, ReportFormat};
-use crate::failure::{Failure, CLEAN, LOSS};
+use crate::failure::{CLEAN, Failure, LOSS};
 use crate::lock;
 use crate::object::SCHEMA;
 use crate::text::{self, Output};

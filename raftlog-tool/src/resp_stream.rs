@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use redisraft_frontend::replay::append_only::Replay;
 use redisraft_model::records::implicit_deletions::without_causes;
 use redisraft_model::records::receipts::is_control_record;
-use redisraft_resp::{encode_command, Effect};
+use redisraft_resp::{Effect, encode_command};
 
 /// Where a stream of commands is. Starts in database 0.
 #[derive(Default)]

@@ -9,11 +9,11 @@ use redisraft_storage::log::record::RecordType;
 use redisraft_text::glob;
 
 use crate::effects::EffectKeys;
-use crate::failure::{despite_damage, Failure};
+use crate::failure::{Failure, despite_damage};
 use crate::pattern::unescape;
 use crate::source::{Item, Outline, Source};
 use crate::time::{self, Crossings};
-use redisraft_resp::{effects, Effect};
+use redisraft_resp::{Effect, effects};
 
 /// Options that choose entries.
 #[derive(Args, Clone, Debug, Default)]

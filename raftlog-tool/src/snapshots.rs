@@ -5,9 +5,9 @@ use std::path::Path;
 use redisraft_model::cluster::members::Members;
 use redisraft_storage::log::disk::SystemDisk;
 use redisraft_storage::log::meta::Meta;
-use redisraft_storage::snapshot::{survey, About, Depth, SnapshotError};
+use redisraft_storage::snapshot::{About, Depth, SnapshotError, survey};
 use serde::Serialize;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::text::size;

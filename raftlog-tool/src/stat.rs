@@ -5,17 +5,17 @@ use std::io::Write;
 use std::ops::ControlFlow;
 
 use hdrhistogram::Histogram;
-use redisraft_storage::log::record::{record_bytes, RecordType};
+use redisraft_storage::log::record::{RecordType, record_bytes};
 use serde::Serialize;
 
 use crate::cli::{ReportFormat, StatArguments, StatTable};
 use crate::effects::EffectKeys;
-use crate::failure::{Failure, CLEAN};
+use crate::failure::{CLEAN, Failure};
 use crate::object::SCHEMA;
 use crate::progress::Progress;
 use crate::select::{Filter, TypeName};
 use crate::source::{EntryState, Item, Source};
-use crate::text::{self, grouped, quote, size, Output};
+use crate::text::{self, Output, grouped, quote, size};
 use crate::time;
 use redisraft_resp::effects;
 

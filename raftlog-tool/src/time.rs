@@ -3,14 +3,14 @@
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
 
-use jiff::tz::TimeZone;
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use redisraft_model::records::timestamp;
-use redisraft_restore::given_time::{zone, GivenTime};
-use redisraft_storage::log::record::RecordType;
+use redisraft_restore::given_time::{GivenTime, zone};
 use redisraft_storage::log::ReadRecord;
+use redisraft_storage::log::record::RecordType;
 
-use crate::failure::{despite_damage, Failure};
+use crate::failure::{Failure, despite_damage};
 use crate::source::Source;
 
 /// Follows the records of a log, and knows the second in which each write was logged.

@@ -6,7 +6,7 @@ use std::path::Path;
 use redisraft_machine::existing_data::shared_config;
 use redisraft_model::shared_config::{Change, State};
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
-use redisraft_storage::snapshot::{config_field, copy_with_config, GivenDump, Id};
+use redisraft_storage::snapshot::{GivenDump, Id, config_field, copy_with_config};
 
 use crate::base;
 use crate::failure::Failure;

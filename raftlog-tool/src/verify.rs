@@ -5,19 +5,19 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use redisraft_storage::log::segment::index_path;
-use redisraft_storage::log::{shell_word, CorruptEntry, LogError, Lost, Reader, ScanEnd, Torn};
+use redisraft_storage::log::{CorruptEntry, LogError, Lost, Reader, ScanEnd, Torn, shell_word};
 use redisraft_storage::snapshot::Depth;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::cli::{ReportFormat, VerifyArguments};
 use crate::deep::Findings;
-use crate::failure::{exit_code_of, Failure, CLEAN, DAMAGE};
+use crate::failure::{CLEAN, DAMAGE, Failure, exit_code_of};
 use crate::holder;
 use crate::object::SCHEMA;
 use crate::progress::Progress;
-use crate::snapshots::{next_depth, Meeting, Snapshots};
-use crate::source::{scan_on, HOLE_ADVICE};
-use crate::text::{self, grouped, Output};
+use crate::snapshots::{Meeting, Snapshots, next_depth};
+use crate::source::{HOLE_ADVICE, scan_on};
+use crate::text::{self, Output, grouped};
 
 pub fn run(arguments: &VerifyArguments, output: &mut Output) -> Result<u8, Failure> {
     // Checked before reading, because a server that starts later has not written the data that is read first.

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 
 use crate::cli::ChaosArguments;
-use crate::control::{ask, Fault, GroupName, Request, Target};
+use crate::control::{Fault, GroupName, Request, Target, ask};
 use crate::signals::Signals;
-use crate::{random, say, Result};
+use crate::{Result, random, say};
 
 const FAULTS: [Fault; 5] = [
     Fault::Kill(Target::Leader),

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{value_parser, Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, value_parser};
 
-use crate::control::{GroupName, Target, MAX_GROUPS};
+use crate::control::{GroupName, MAX_GROUPS, Target};
 use crate::ports;
 
 pub const NAME: &str = "redis-raft-sandbox";

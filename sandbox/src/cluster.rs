@@ -11,9 +11,9 @@ use crate::directory::Directory;
 use crate::group::Group;
 use crate::process::State;
 use crate::programs::Programs;
-use crate::server::{Recipe, Server, LOG};
+use crate::server::{LOG, Recipe, Server};
 use crate::signals::Signals;
-use crate::{listed, ports, random, slots, Result};
+use crate::{Result, listed, ports, random, slots};
 
 /// The limit of each wait.
 pub const PATIENCE: Duration = Duration::from_secs(60);

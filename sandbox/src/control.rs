@@ -17,7 +17,7 @@ use nix::unistd::geteuid;
 use crate::cli::NAME;
 use crate::cluster::PATIENCE;
 use crate::signals::Signals;
-use crate::{listed, Result};
+use crate::{Result, listed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use nix::unistd::geteuid;
 
 use crate::cli::NAME;
-use crate::{random, Result};
+use crate::{Result, random};
 
 /// This file is made after the lock is taken. A directory without it is just being made, or is no sandbox's.
 const MARK: &str = "deleted-when-the-sandbox-ends";

@@ -1,8 +1,8 @@
 //! The nodes of one Raft cluster: which of them run, and which one leads. A sandbox has one such group, or several.
 
+use crate::Result;
 use crate::control::GroupName;
 use crate::server::Server;
-use crate::Result;
 
 pub struct Group {
     /// `None` if the sandbox is one ordinary cluster.

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use crate::cli::{StartArguments, NAME};
 use crate::Result;
+use crate::cli::{NAME, StartArguments};
 
 pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 pub const DEFAULT: u16 = 6400;

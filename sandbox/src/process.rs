@@ -8,8 +8,8 @@ use std::process::{Command, ExitCode};
 
 use nix::errno::Errno;
 use nix::sys::prctl;
-use nix::sys::signal::{kill, killpg, signal, SigHandler, SigSet, Signal};
-use nix::sys::wait::{waitid, waitpid, Id, WaitPidFlag, WaitStatus};
+use nix::sys::signal::{SigHandler, SigSet, Signal, kill, killpg, signal};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::{self, ForkResult, Pid};
 
 use crate::signals::Signals;

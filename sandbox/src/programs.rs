@@ -1,9 +1,9 @@
 //! Finds the server and the module.
 
 use std::env;
-use std::path::{absolute, Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 
-use nix::unistd::{access, AccessFlags};
+use nix::unistd::{AccessFlags, access};
 
 use crate::Result;
 

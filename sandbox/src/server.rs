@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use redisraft_resp::{encode_command, info_field, parse_reply, Reply};
+use redisraft_resp::{Reply, encode_command, info_field, parse_reply};
 
+use crate::Result;
 use crate::cluster::PATIENCE;
 use crate::ports::LOOPBACK;
 use crate::process::{Process, State};
-use crate::Result;
 
 pub const LOG: &str = "server.log";
 const CONFIGURATION: &str = "redis.conf";
@@ -152,7 +152,7 @@ fn send(stream: &mut TcpStream, line: &str) -> io::Result<Reply> {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(count) => received.extend(&chunk[..count]),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return Err(io::ErrorKind::TimedOut.into())
+                return Err(io::ErrorKind::TimedOut.into());
             }
             Err(error) => return Err(error),
         }

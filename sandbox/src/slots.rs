@@ -3,8 +3,8 @@
 use fastrand::Rng;
 use redisraft_resp::Reply;
 
-use crate::group::Group;
 use crate::Result;
+use crate::group::Group;
 
 /// Moves take whole blocks, so that a long run does not reach the limit of ranges in the map.
 const BLOCK_SLOTS: u16 = 512;

@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use crate::cli::{StartArguments, NAME, PORT_VARIABLE};
+use crate::cli::{NAME, PORT_VARIABLE, StartArguments};
 use crate::cluster::Cluster;
 use crate::control::{Listener, Request};
 use crate::ports::Reservation;
 use crate::process::{self, Side};
 use crate::programs::{self, Programs};
 use crate::signals::Signals;
-use crate::{directory, listed, ports, say, Result};
+use crate::{Result, directory, listed, ports, say};
 
 /// With another value of these the supervisor would lose its servers, or leave their files behind.
 const OWN_SETTINGS: [&str; 4] = ["--port", "--bind", "--dir", "--daemonize"];

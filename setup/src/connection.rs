@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redisraft_resp::{encode_command, parse_reply, Reply};
+use redisraft_resp::{Reply, encode_command, parse_reply};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{CertificateError, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -37,12 +37,16 @@ impl fmt::Display for Failure {
         match self {
             Failure::Unreachable(reason) => write!(formatter, "cannot be reached: {reason}"),
             Failure::Tls(rustls::Error::InvalidCertificate(error)) => match error {
-                _ if self.is_of_another_authority() => write!(formatter, "has a certificate of another authority"),
-                CertificateError::NotValidYetContext { .. } | CertificateError::ExpiredContext { .. } => write!(
-                    formatter,
-                    "has a certificate that is not valid by this machine's clock ({error}): set the clock, or \
+                _ if self.is_of_another_authority() => {
+                    write!(formatter, "has a certificate of another authority")
+                }
+                CertificateError::NotValidYetContext { .. } | CertificateError::ExpiredContext { .. } => {
+                    write!(
+                        formatter,
+                        "has a certificate that is not valid by this machine's clock ({error}): set the clock, or \
                      else run `redis-raft renew` there"
-                ),
+                    )
+                }
                 error => write!(formatter, "has a certificate that is refused: {error}"),
             },
             Failure::Tls(error) => write!(formatter, "does not speak TLS as a node does: {error}"),

@@ -6,14 +6,14 @@
 use std::io::{IsTerminal, Read};
 use std::path::Path;
 
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use redisraft_resp::{encode_command, parse_reply};
 
 use crate::address::{self, Address};
 use crate::certificates::{Authority, Certificates};
 use crate::connection::Login;
-use crate::{note, Result};
+use crate::{Result, note};
 
 const NODE_PREFIX: &str = "raft-node-";
 const GATEWAY_PREFIX: &str = "raft-gateway-";

@@ -1,9 +1,9 @@
 //! Writing the directory of one member of the new cluster.
 
 use super::error::RecoverError;
-use super::examine::{damaged, lost, Found};
+use super::examine::{Found, damaged, lost};
 use bytes::Bytes;
-use redisraft_model::cluster::members::{needs_groups, Members};
+use redisraft_model::cluster::members::{Members, needs_groups};
 use redisraft_storage::log::disk::{Disk, Mode};
 use redisraft_storage::log::{
     Entry, HardState, Identity, InlineWriter, Kind, Log, LogError, Options, ReadRecord, Reader, WriteRequest,

@@ -4,7 +4,7 @@ use super::members_file::MembersFileError;
 use redisraft_consensus::NodeId;
 use redisraft_model::cluster::members::MembersError;
 use redisraft_storage::log::meta::META_NAME;
-use redisraft_storage::log::{shell_word, LogError};
+use redisraft_storage::log::{LogError, shell_word};
 use redisraft_storage::snapshot::SnapshotError;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@ use redisraft_model::cluster::members::Members;
 use redisraft_storage::log::disk::Disk;
 use redisraft_storage::log::record::RecordType;
 use redisraft_storage::log::{CorruptEntry, HardState, LogError, ReadRecord, Reader, Torn};
-use redisraft_storage::snapshot::{survey, About, Depth, SnapshotError};
+use redisraft_storage::snapshot::{About, Depth, SnapshotError, survey};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -100,7 +100,7 @@ pub fn parse(
             digits => match parse_id(digits) {
                 Some(id) => Some(id),
                 None => {
-                    return wrong(number, "`new` or an id from 1 to 18446744073709551615", shortened(digits))
+                    return wrong(number, "`new` or an id from 1 to 18446744073709551615", shortened(digits));
                 }
             },
         };

@@ -27,8 +27,8 @@ mod examine;
 mod members_file;
 mod place;
 
-pub use build::{build, Beginning};
+pub use build::{Beginning, build};
 pub use error::RecoverError;
-pub use examine::{examine, Found};
-pub use members_file::{parse as parse_members, Line, MembersFileError};
-pub use place::{finish, is_interrupted, recover, Recovered, KEPT};
+pub use examine::{Found, examine};
+pub use members_file::{Line, MembersFileError, parse as parse_members};
+pub use place::{KEPT, Recovered, finish, is_interrupted, recover};

@@ -9,14 +9,14 @@
 //!
 //! If `DIR` cannot be renamed, these are `DIR/recovering` and so on: see `storage/log/directory.rs`.
 
-use super::build::{build, Beginning};
+use super::build::{Beginning, build};
 use super::error::RecoverError;
 use super::examine::Found;
 use redisraft_consensus::NodeId;
-use redisraft_storage::log::directory::{is_same_mount, Directory, OWN, RECOVERED};
-use redisraft_storage::log::disk::{parent_of, Disk};
-use redisraft_storage::log::meta::META_NAME;
 use redisraft_storage::log::Identity;
+use redisraft_storage::log::directory::{Directory, OWN, RECOVERED, is_same_mount};
+use redisraft_storage::log::disk::{Disk, parent_of};
+use redisraft_storage::log::meta::META_NAME;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -12,11 +12,11 @@ use crate::redis::config::server_settings;
 use crate::redis::dataset::implicit_deletions;
 use crate::redis::introspection::{fields, health, sentinel, topology};
 use crate::redis::main_thread::get;
-use crate::redis::sys::api::{script, users, Ctx, Done, Str};
-use crate::redis::sys::callbacks::commands::{
-    categorize, create, create_in, declare_keys_after, declare_unknown_keys, KeyUse,
-};
+use crate::redis::sys::api::{Ctx, Done, Str, script, users};
 use crate::redis::sys::callbacks::Stateless;
+use crate::redis::sys::callbacks::commands::{
+    KeyUse, categorize, create, create_in, declare_keys_after, declare_unknown_keys,
+};
 use crate::redis::sys::internals::sender;
 use redisraft_admin::watch;
 use redisraft_frontend::clients::reserved_connections;

@@ -6,7 +6,7 @@ use crate::redis::config::{module_settings, server_settings};
 use crate::redis::dataset::{implicit_deletions, rollback};
 use crate::redis::introspection::topology;
 use crate::redis::main_thread::MainThread;
-use crate::redis::sys::api::{self, blocked, client_list, info, timers, Ctx};
+use crate::redis::sys::api::{self, Ctx, blocked, client_list, info, timers};
 use crate::redis::sys::process::signals;
 use redisraft_frontend::gate::Hears;
 use redisraft_frontend::roles;

@@ -2,21 +2,21 @@
 
 use crate::redis::admin::groups::{Groups, OWN_USER};
 use crate::redis::admin::{
-    existing_data, founding::Founding, import::Import, second_cluster::SecondCluster, seeds::Seeds,
-    sharing::Sharing, Admin,
+    Admin, existing_data, founding::Founding, import::Import, second_cluster::SecondCluster, seeds::Seeds,
+    sharing::Sharing,
 };
 use crate::redis::clients::gateway::Subscribers;
-use crate::redis::clients::{quirks, reserved_connections, scans, self_test, slots, Serving};
+use crate::redis::clients::{Serving, quirks, reserved_connections, scans, self_test, slots};
 use crate::redis::config::{
     command_table, config_file, mistakes, module_settings, removed, server_settings, tls,
 };
 use crate::redis::dataset::digest::Digester;
 use crate::redis::dataset::snapshot::Saver;
 use crate::redis::filter::{self, Filter};
-use crate::redis::introspection::{fields, Views};
+use crate::redis::introspection::{Views, fields};
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::users::ModuleUser;
-use crate::redis::sys::api::{info, logger, Ctx, Str};
+use crate::redis::sys::api::{Ctx, Str, info, logger};
 use crate::redis::sys::callbacks::{self, events};
 use crate::redis::sys::internals::{self, client_flags, idle_time, marks, symbols};
 use crate::redis::sys::output;
@@ -41,12 +41,12 @@ use redisraft_machine::lookout::Lookout;
 use redisraft_model::bridge::{Bridge, ToMain};
 use redisraft_model::cluster::address::{Addresses, HostPort};
 use redisraft_model::server::version::Server;
-use redisraft_model::settings::{foreign_is_ignored, Settings};
+use redisraft_model::settings::{Settings, foreign_is_ignored};
 use redisraft_model::startup::log_disk::LogDisk;
 use redisraft_model::startup::setup::Setup;
 use redisraft_model::time::clock;
 use redisraft_net::{LinkConfig, Links};
-use redisraft_node::runtime::{find_log, Found, Runtime};
+use redisraft_node::runtime::{Found, Runtime, find_log};
 use redisraft_restore::Restorer;
 use redisraft_text::hex;
 use std::cell::{Cell, RefCell};
@@ -191,8 +191,7 @@ fn check_gateway(ctx: &Ctx, setup: &Setup) -> Result<(), String> {
     })
 }
 
-const NO_PORT: &str =
-    "port is 0: raft reads the server's replication stream over a port of its own; set port, or tls-port \
+const NO_PORT: &str = "port is 0: raft reads the server's replication stream over a port of its own; set port, or tls-port \
                        with raft.tls-enabled yes";
 
 /// The port in `setting`, or `None` if it is 0 or the server has no such setting.

@@ -34,4 +34,8 @@ mod introspection;
 mod load;
 mod main_thread;
 #[allow(unsafe_code)]
+#[allow(
+    unsafe_op_in_unsafe_fn,
+    reason = "nearly each line of a callback is unsafe, for the reason under its `# Safety`"
+)]
 mod sys;

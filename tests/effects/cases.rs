@@ -15,8 +15,7 @@ const fn case(needs: &'static str, setup: &'static str, calls: &'static str) -> 
 }
 
 /// The field `gone` has expired, and the hash has a time to live.
-const HASH: &str =
-    "HSET hash:5 gone 1 a 2 b 3;HPEXPIRE hash:5 9000000 FIELDS 1 a;HPEXPIRE hash:5 1 FIELDS 1 gone;\
+const HASH: &str = "HSET hash:5 gone 1 a 2 b 3;HPEXPIRE hash:5 9000000 FIELDS 1 a;HPEXPIRE hash:5 1 FIELDS 1 gone;\
     PEXPIRE hash:5 9000000";
 const ONLY_GONE: &str = "HSET hash:5 gone 1;PEXPIRE hash:5 9000000;HPEXPIRE hash:5 1 FIELDS 1 gone";
 /// A hash is restored after one of its fields has expired.
@@ -24,8 +23,7 @@ const RESTORED: &str = "HSET hash:5 gone 1 a 2;HPEXPIRE hash:5 1 FIELDS 1 gone;D
     EVAL redis.call('RESTORE','hash:6',0,redis.call('DUMP','hash:5')) 0";
 
 /// Nodes of two entries each. Entries 1, 4 and 5 are pending, and 9 is not read yet.
-pub const STREAM: &str =
-    "XADD stream:5 1 f v;XADD stream:5 2 f v;XADD stream:5 3 f v;XADD stream:5 4 f v;XADD stream:5 5 f v;\
+pub const STREAM: &str = "XADD stream:5 1 f v;XADD stream:5 2 f v;XADD stream:5 3 f v;XADD stream:5 4 f v;XADD stream:5 5 f v;\
     XADD stream:5 6 f v;XADD stream:5 7 f v;XADD stream:5 8 f v;XGROUP CREATE stream:5 g 0;\
     XREADGROUP GROUP g c STREAMS stream:5 >;XACK stream:5 g 2 3 6 7 8;XADD stream:5 9 f v";
 

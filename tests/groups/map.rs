@@ -2,8 +2,8 @@
 
 use crate::model;
 use proptest::prelude::*;
-use proptest::sample::{select, Index};
-use redisraft_frontend::slots::{Ending, Map, MoveState, Node, Slots, Standing, MAX_GROUPS};
+use proptest::sample::{Index, select};
+use redisraft_frontend::slots::{Ending, MAX_GROUPS, Map, MoveState, Node, Slots, Standing};
 
 /// Recorded from release 0.3. Every later release must read it.
 const STORED: &str = "slots-5f0c9b7e41d8a263 1 shop b id-b 4 2 300-309,400 500\n\

@@ -10,14 +10,14 @@
 //! The mutants `moves-*` show that the search and the simulation find defects of the protocol. Three tests here do the
 //! same for a gate that lets replies out early.
 
-use crate::model::{fingerprint, wish, Setup, Shared, Way, World, Write, NAMES};
+use crate::model::{NAMES, Setup, Shared, Way, World, Write, fingerprint, wish};
 use redisraft_frontend::slots::Slots;
 use redisraft_groups::call::Action;
 use redisraft_groups::step::Step;
 use redisraft_groups::steps::FIRST_CURSOR;
 use redisraft_resp::key_slot;
 use rustc_hash::FxHashSet;
-use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 const KEY: &[u8] = b"counter";
 
@@ -89,10 +89,11 @@ impl State {
     fn events(&self) -> Vec<Event> {
         let State { world, left, .. } = self;
         // Without faults, a step that neither shows nor changes anything commutes with all other events.
-        if self.stalled == 0 && left.elections + left.breaks == 0 {
-            if let Some(at) = world.threads.iter().position(|it| shows_nothing(&it.action)) {
-                return vec![Event::Run(at, Way::Plain)];
-            }
+        if self.stalled == 0
+            && left.elections + left.breaks == 0
+            && let Some(at) = world.threads.iter().position(|it| shows_nothing(&it.action))
+        {
+            return vec![Event::Run(at, Way::Plain)];
         }
         let mut events: Vec<Event> = (0..world.late.len()).map(Event::Late).collect();
         for (at, thread) in world.threads.iter().enumerate() {
@@ -117,7 +118,7 @@ impl State {
                 events.push(Event::Run(at, Way::Deposed));
             }
         }
-        for group in 0..world.groups.len() {
+        for (group, state) in world.groups.iter().enumerate() {
             if left.writes > 0 {
                 events.push(Event::Increment(group));
             }
@@ -125,7 +126,7 @@ impl State {
                 events.push(Event::Expire(group));
             }
             if self.is_stalled(group) {
-                for kept in 0..=world.groups[group].tail.len() {
+                for kept in 0..=state.tail.len() {
                     events.extend([false, true].map(|is_same_node| Event::Elect {
                         group,
                         kept,

@@ -3,10 +3,10 @@
 //! A run has deletions, retries, cancelled moves, purged logs and full targets. After the faults all moves must end,
 //! all groups must agree, and no foreign key may be left. A last move of all slots must succeed.
 
-use crate::model::{fingerprint, order, wish, Setup, Way, World, Write, PAUSE_US};
+use crate::model::{PAUSE_US, Setup, Way, World, Write, fingerprint, order, wish};
 use redisraft_consensus::random::split_mix;
-use redisraft_frontend::slots::{Map, MoveState, Slots, COUNT};
-use redisraft_groups::call::{text, Action};
+use redisraft_frontend::slots::{COUNT, Map, MoveState, Slots};
+use redisraft_groups::call::{Action, text};
 use redisraft_groups::step::Step;
 use redisraft_resp::key_slot;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Single runs of the model that the search cannot reach, and the simulation seldom or never.
 
-use crate::model::{order, wish, Setup, Way, World, Write, PAUSE_US};
+use crate::model::{PAUSE_US, Setup, Way, World, Write, order, wish};
 use redisraft_frontend::slots::{MoveState, Slots};
 use redisraft_groups::call::Action;
 use redisraft_groups::step::Step;

@@ -2,13 +2,12 @@
 
 use redisraft_frontend::shared_config::gossip::UsersCall;
 use redisraft_groups::call::malformed;
-use redisraft_groups::step::{slices, Step};
-use redisraft_resp::{encode_command, parse_command, Limits};
+use redisraft_groups::step::{Step, slices};
+use redisraft_resp::{Limits, encode_command, parse_command};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const PUBLIC: &str =
-    "HELLO;MAP;FACTS;FUNCTIONS;SYNC map t true;SYNC map  false;ADMIT map;WANT map m 0-9,11;CANCEL m;\
+const PUBLIC: &str = "HELLO;MAP;FACTS;FUNCTIONS;SYNC map t true;SYNC map  false;ADMIT map;WANT map m 0-9,11;CANCEL m;\
     SCAN 0-9 cursor;STATES;STATES a b;FENCE map;PUBLISH SPUBLISH channel text;\
     CANDIDATE;CENSUS 0-9 7;PREPARE true;BECOME map false;\
     POINT HOLD 15000;POINT RELEASE;POINT SAVED 20261223T000002Z-01c00005";

@@ -1,7 +1,7 @@
 //! Failures that are repaired using only the commands that `RAFT.STATUS` prints.
 
 use cluster::damage::raftlog_tool;
-use cluster::{holds_within, seconds, serial, wait_for, Cluster, Options, Server, Setup, Value, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Server, Setup, Value, holds_within, seconds, serial, wait_for};
 use std::process::Command;
 
 fn lines(server: &Server, command: &str) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Servers for amd64 and arm64 in one cluster. `scripts/checks/arm64.sh` runs this, with the other kind in `MIXED_SERVER`.
 
 use cluster::load::Load;
-use cluster::{mixed_in, parse_info, seconds, serial, wait_for, Cluster, PATIENCE};
+use cluster::{Cluster, PATIENCE, mixed_in, parse_info, seconds, serial, wait_for};
 
 /// Followers compute these results again. A compiler for arm64 may fuse a product and a sum, which rounds differently.
 const ARITHMETIC: &str = "for i = 1, 300 do \

@@ -1,6 +1,6 @@
 //! Clients that block through a follower, at a change of leader.
 
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Options, CALM};
+use cluster::{CALM, Cluster, Connection, Options, seconds, serial, wait_for};
 
 const CLIENTS: usize = 100;
 

@@ -2,7 +2,7 @@
 
 use cluster::damage::raftlog_tool;
 use cluster::{
-    seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup, Value, CALM, PATIENCE,
+    CALM, Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, Value, seconds, serial, wait_for,
 };
 use std::process::{Child, Command};
 

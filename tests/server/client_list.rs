@@ -1,7 +1,7 @@
 //! `CLIENT LIST` at the servers that pose as one plain server shows the named clients of them all.
 
 use crate::gateway::{forwarding, ready, setup};
-use cluster::{holds_within, seconds, serial, wait_for, Connection, Options, PATIENCE};
+use cluster::{Connection, Options, PATIENCE, holds_within, seconds, serial, wait_for};
 
 fn connect(port: u16, lines: &str) -> Connection {
     let mut connection = Connection::open(port).unwrap();

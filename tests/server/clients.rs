@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::process::Command;
 use std::time::Instant;
 
-use cluster::{encode, free_port, millis, seconds, serial, wait_for, Cluster, Connection, Value};
+use cluster::{Cluster, Connection, Value, encode, free_port, millis, seconds, serial, wait_for};
 use redis::Commands;
 
 #[test]

@@ -3,14 +3,14 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::unanswered::{ask, wait_reply};
-use cluster::{compile_library, holds_within, millis, seconds, serial, Cluster, Connection, Options};
-use cluster::{Server, Setup, CALM};
+use cluster::{CALM, Server, Setup};
+use cluster::{Cluster, Connection, Options, compile_library, holds_within, millis, seconds, serial};
 
 const LIMIT: Duration = seconds(180);
 const PATIENCE: Duration = seconds(60);

@@ -3,7 +3,7 @@
 
 use cluster::damage::raftlog_tool;
 use cluster::load::Load;
-use cluster::{free_port, seconds, serial, wait_for, Cluster, Fault, Options, Server, Setup};
+use cluster::{Cluster, Fault, Options, Server, Setup, free_port, seconds, serial, wait_for};
 use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;

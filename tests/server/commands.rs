@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use cluster::{
-    encode, free_port, millis, require, seconds, serial, wait_for, Cluster, Connection, Options, Server,
-    Setup, Value,
+    Cluster, Connection, Options, Server, Setup, Value, encode, free_port, millis, require, seconds, serial,
+    wait_for,
 };
 
 fn leader_connection(cluster: &mut Cluster) -> Connection {
@@ -598,7 +598,10 @@ fn administrators_commands_need_the_right_to_administer() {
         ("+@all -@admin -@dangerous", false),
         ("+@all -@dangerous", false),
         ("+@all", true),
-        ("-@all +raft.cluster +raft.transfer_leader +raft.debug +dbsize (+raft.node|invite +raft.node|remove +raft.info +raft.status)", true),
+        (
+            "-@all +raft.cluster +raft.transfer_leader +raft.debug +dbsize (+raft.node|invite +raft.node|remove +raft.info +raft.status)",
+            true,
+        ),
         ("+@all -@admin -@dangerous (+raft.node|help)", false),
     ] {
         assert!(connection.run(&format!("ACL SETUSER app reset on >secret ~* {rules}")).is_ok(), "{rules}");
@@ -678,9 +681,9 @@ fn users_keep_the_right_to_their_commands_whenever_rights_change() {
     let mut latin1 = leader_connection(&mut cluster);
     assert!(latin1.call(&[&b"AUTH"[..], b"caf\xe9", b"any"]).expect("a reply").is_ok());
     assert_eq!(latin1.run("RAFT GET k").text(), "v");
-    assert!(admin
-        .run("ACL SETUSER default nonsense")
-        .is_error("ERR Error in ACL SETUSER modifier 'nonsense'"));
+    assert!(
+        admin.run("ACL SETUSER default nonsense").is_error("ERR Error in ACL SETUSER modifier 'nonsense'")
+    );
 }
 
 /// On a follower the feed is a client without a user, and who asks may not be in the new file: either has ended a server

@@ -1,6 +1,6 @@
 //! Configuration files as people write them: units, comments, several lines of seeds.
 
-use cluster::{module_library, seconds, serial, wait_for, Server, Setup, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, module_library, seconds, serial, wait_for};
 use std::fs;
 use tempfile::TempDir;
 

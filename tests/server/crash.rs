@@ -3,18 +3,18 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
 use cluster::damage::raftlog_tool;
-use cluster::load::{noise, Load};
+use cluster::load::{Load, noise};
 use cluster::{
-    compile_library, full_run, seconds, serial, wait_for, Client, Cluster, Info, Options, Server, Setup,
-    PATIENCE,
+    Client, Cluster, Info, Options, PATIENCE, Server, Setup, compile_library, full_run, seconds, serial,
+    wait_for,
 };
 
 const LIMIT: Duration = seconds(900);
@@ -26,11 +26,7 @@ const WRITERS: usize = 2;
 
 /// So much that the test of memory goes on while the others elect a leader.
 fn megabytes() -> usize {
-    if full_run() {
-        1000
-    } else {
-        100
-    }
+    if full_run() { 1000 } else { 100 }
 }
 
 /// The module turns the server's test of memory off. This one turns it on again each time, so that what it protects from

@@ -1,6 +1,6 @@
 //! More clients than a server has room for.
 
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, CALM};
+use cluster::{CALM, Cluster, Connection, Options, Server, Setup, seconds, serial, wait_for};
 
 fn start() -> Cluster {
     let arguments = ["follower-proxy=yes", "leader-wait-ms=30000"].iter().chain(&CALM);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster::damage::{assert_clean, flip_bit, index_of, raftlog_tool, segments};
 use cluster::load::Load;
-use cluster::{millis, seconds, serial, wait_for, Cluster, Options, Server};
+use cluster::{Cluster, Options, Server, millis, seconds, serial, wait_for};
 
 /// Three nodes whose logs have small segments, scrubbed at this rate, under a leader that stays.
 fn cluster_with(scrub_rate: &str) -> Cluster {

@@ -1,9 +1,9 @@
 //! A blocking command ends when its timeout does, whoever leads meanwhile.
 
 use crate::gateway::{forwarding, ready, setup};
-use cluster::hand_over::{until_in_time, Late};
+use cluster::hand_over::{Late, until_in_time};
 use cluster::{
-    encode, millis, seconds, serial, wait_for, Cluster, Connection, Options, Server, Value, CALM, PATIENCE,
+    CALM, Cluster, Connection, Options, PATIENCE, Server, Value, encode, millis, seconds, serial, wait_for,
 };
 use std::io::ErrorKind;
 use std::time::Instant;

@@ -2,7 +2,7 @@
 
 use crate::gateway::{forwarding, ready, setup};
 use crate::gateway_settings::assert_replies;
-use cluster::{seconds, serial, Options};
+use cluster::{Options, seconds, serial};
 
 #[test]
 fn a_connection_that_has_asked_for_the_debugger_runs_no_script() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{millis, require, seconds, serial, wait_for, Client, Cluster, Value};
+use cluster::{Client, Cluster, Value, millis, require, seconds, serial, wait_for};
 
 /// Runs a command given as separate words until it is answered without an error.
 fn must(client: &mut Client, command: &[&str]) -> Value {

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use cluster::{seconds, serial, wait_for, Cluster, Options, Value, CALM};
+use cluster::{CALM, Cluster, Options, Value, seconds, serial, wait_for};
 
 struct Dialogue {
     cluster: Cluster,

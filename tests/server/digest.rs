@@ -4,7 +4,7 @@ mod other_types;
 pub mod slices;
 
 use cluster::{
-    compile_library, millis, parse_info, seconds, serial, wait_for, Cluster, Options, Value, PATIENCE,
+    Cluster, Options, PATIENCE, Value, compile_library, millis, parse_info, seconds, serial, wait_for,
 };
 use std::path::PathBuf;
 

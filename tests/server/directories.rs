@@ -1,6 +1,6 @@
 //! The path of the log comes to name another directory while the node runs.
 
-use cluster::{holds_within, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Server, Setup, holds_within, seconds, serial, wait_for};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;

@@ -5,7 +5,7 @@
 use std::process::Command;
 
 use crate::raw_replies::dialogue;
-use cluster::{parse_info, seconds, serial, wait_for, Cluster, Connection, Server, Setup};
+use cluster::{Cluster, Connection, Server, Setup, parse_info, seconds, serial, wait_for};
 
 /// A master that owns all slots, and its replica.
 fn stock_cluster() -> [Server; 2] {
@@ -165,7 +165,9 @@ fn info_keeps_its_rights_and_runs_in_scripts_and_transactions() {
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader);
     assert!(connection.run("EVAL return(redis.call('INFO')) 0").text().contains("role:master"));
-    assert!(dialogue(cluster.port(leader), 2, "MULTI;INCR a;INFO cluster;EXEC").contains("cluster_enabled:1"));
+    assert!(
+        dialogue(cluster.port(leader), 2, "MULTI;INCR a;INFO cluster;EXEC").contains("cluster_enabled:1")
+    );
     assert!(connection.run("CONFIG SET raft.info-cluster-enabled no").is_ok());
     assert!(connection.run("INFO").text().contains("cluster_enabled:0"));
     assert!(connection.run("ACL SETUSER monitor on >secret +info").is_ok());

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{kill, Signal};
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use cluster::{
-    can_mount, compile_library, millis, require, seconds, serial, wait_for, Cluster, Connection, Options,
-    Server, Setup, PATIENCE,
+    Cluster, Connection, Options, PATIENCE, Server, Setup, can_mount, compile_library, millis, require,
+    seconds, serial, wait_for,
 };
 
 const LIMIT: Duration = seconds(300);

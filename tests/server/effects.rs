@@ -13,10 +13,10 @@ mod cases;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use arguments::{find, Command, Generator, Samples, SHORT_LIFE_MS};
+use arguments::{Command, Generator, SHORT_LIFE_MS, Samples, find};
 use cluster::{
-    full_run, is_native, millis, number_of, parse_info, seconds, serial, wait_for, Cluster, Connection,
-    Options, Server, Setup, Value,
+    Cluster, Connection, Options, Server, Setup, Value, full_run, is_native, millis, number_of, parse_info,
+    seconds, serial, wait_for,
 };
 
 pub const DESCRIBE: &str = include_str!("../effects/describe.lua");
@@ -507,11 +507,7 @@ fn a_leader_answers_like_a_plain_server() {
             let [ours, theirs] = clients[client].each_mut().map(|connection| {
                 let reply = form.run(connection, &words);
                 // A set of many members has them in an order of each process's own.
-                if UNORDERED.contains(&command.name.as_str()) {
-                    sorted(reply)
-                } else {
-                    reply
-                }
+                if UNORDERED.contains(&command.name.as_str()) { sorted(reply) } else { reply }
             });
             let line: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
             if ours != theirs {

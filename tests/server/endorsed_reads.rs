@@ -3,7 +3,7 @@
 use crate::gateway;
 use crate::gateway_readiness::Relay;
 use cluster::{
-    free_port, millis, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, CALM, PATIENCE,
+    CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, free_port, millis, seconds, serial, wait_for,
 };
 
 fn start(size: usize) -> Cluster {

@@ -3,8 +3,8 @@
 use crate::advice::wait_reply;
 use crate::manual::{block, follow};
 use crate::sites::start_with_witness;
-use cluster::load::{noise, Load};
-use cluster::{seconds, serial, Cluster, Options};
+use cluster::load::{Load, noise};
+use cluster::{Cluster, Options, seconds, serial};
 use std::process::Command;
 
 const HOSTS: [&str; 3] = ["host-1", "host-2", "host-3"];

@@ -2,7 +2,7 @@
 
 use crate::removed::without;
 use crate::restore::{ask, run_all};
-use cluster::{encode, fetched_server, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Server, Setup, encode, fetched_server, seconds, serial, wait_for};
 use redisraft_storage::log::{Entry, Kind, Log, WriteRequest};
 
 /// A cluster of one whose server has the stand-in for other modules.

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use cluster::history::Recorder;
 use cluster::load::Load;
-use cluster::{encode, fault_rounds, millis, seconds, serial, wait_for, Client, Cluster, Failure, Value};
+use cluster::{Client, Cluster, Failure, Value, encode, fault_rounds, millis, seconds, serial, wait_for};
 
 #[test]
 fn killing_the_leader_again_and_again_loses_no_answered_write() {

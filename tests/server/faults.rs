@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 
 use cluster::damage::{flip_bit, segments};
 use cluster::load::Load;
-use cluster::{encode, millis, seconds, serial, wait_for, Cluster, Connection, Server, Value};
+use cluster::{Cluster, Connection, Server, Value, encode, millis, seconds, serial, wait_for};
 
 /// Sends bytes to a peer port; whether the node closes the connection, as it does after three seconds at most.
 fn is_closed_after(port: u16, bytes: &[u8]) -> bool {

@@ -3,9 +3,9 @@
 use crate::sites::start_with_witness;
 use crate::upgrade::released_module;
 use cluster::{
-    compile_library, holds_within, millis, seconds, serial, wait_for, Cluster, Options, CALM, PATIENCE,
+    CALM, Cluster, Options, PATIENCE, compile_library, holds_within, millis, seconds, serial, wait_for,
 };
-use nix::sys::signal::{kill, Signal};
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::path::Path;
 

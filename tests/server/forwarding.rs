@@ -2,12 +2,12 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::sleep;
 
-use cluster::{encode, holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Options, Value};
-use redisraft_net::{proof, ForwardedSession, PeerIdentity, ONLY_FOR_NODES};
+use cluster::{Cluster, Connection, Options, Value, encode, holds_within, millis, seconds, serial, wait_for};
+use redisraft_net::{ForwardedSession, ONLY_FOR_NODES, PeerIdentity, proof};
 
 /// Sends the commands in one piece.
 pub fn send_all(connection: &mut Connection, lines: &[impl AsRef<str>]) {

@@ -1,7 +1,7 @@
 //! The bounds on the memory and the connections that forwarding uses.
 
 use crate::gateway::{forwarding, ready, setup};
-use cluster::{encode, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Server, Setup, encode, seconds, serial, wait_for};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 

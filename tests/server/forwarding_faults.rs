@@ -1,7 +1,7 @@
 //! Forwarded commands that stop a leader, lose their client, or lose their connection.
 
-use crate::gateway::{forwarding, ready, setup, FORWARDING};
-use cluster::{free_port, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, PATIENCE};
+use crate::gateway::{FORWARDING, forwarding, ready, setup};
+use cluster::{Cluster, Connection, Options, PATIENCE, Server, Setup, free_port, seconds, serial, wait_for};
 use nix::sys::socket::{setsockopt, sockopt::Linger};
 use redisraft_model::replies::errors::{LOST_LEADERS, STOPPED_LEADER};
 use std::io::{Read, Write};
@@ -32,11 +32,13 @@ fn limit_memory(cluster: &Cluster) {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         let size_kb = status.split_whitespace().skip_while(|word| *word != "VmSize:").nth(1).unwrap();
         let limit = format!("--as={}", (size_kb.parse::<u64>().unwrap() << 10) + (400 << 20));
-        assert!(Command::new("prlimit")
-            .args([&format!("--pid={pid}"), &limit, "--core=0"])
-            .status()
-            .unwrap()
-            .success());
+        assert!(
+            Command::new("prlimit")
+                .args([&format!("--pid={pid}"), &limit, "--core=0"])
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::forwarding::{receive_all, send_all};
 use crate::gateway::{forwarding, ready, setup};
-use cluster::{seconds, serial, wait_for, Connection, Options, Server, Setup, PATIENCE};
+use cluster::{Connection, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
 /// Each begins in database 0, without the keys `n` and `h` in any database.
 const DIALOGUES: [&str; 11] = [

@@ -2,7 +2,7 @@
 
 use crate::gateway::{forwarding, ready, setup};
 use cluster::{
-    encode, require, seconds, serial, server_name, wait_for, Cluster, Connection, Options, Server, PATIENCE,
+    Cluster, Connection, Options, PATIENCE, Server, encode, require, seconds, serial, server_name, wait_for,
 };
 use redisraft_model::replies::errors::STOPPED_LEADER;
 use redisraft_storage::log::Reader;
@@ -177,10 +177,9 @@ fn replies_of_many_clients_do_not_add_up_against_the_output_limit_of_the_leader(
     let (cluster, mut gateway) = start(1, "--maxclients 100");
     let (job, mut admin) = ("j".repeat(100_000), cluster.connect(0));
     (0..50).for_each(|_| assert!(admin.call(&["RPUSH", "jobs", &job]).unwrap().integer() > 0));
-    assert!(admin
-        .call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 512kb 0 0"])
-        .unwrap()
-        .is_ok());
+    assert!(
+        admin.call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 512kb 0 0"]).unwrap().is_ok()
+    );
     for line in ["LINDEX jobs 0", "LPOP jobs"] {
         let mut workers = [(); 50].map(|()| connect(&gateway));
         send_together(&mut gateway, &mut workers, |_| pipeline(line));

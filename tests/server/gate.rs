@@ -4,8 +4,8 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Instant;
 
+use cluster::{CALM, Cluster, Connection, Fault, Options, Value};
 use cluster::{compile_library, encode, millis, parse_info, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Fault, Options, Value, CALM};
 
 /// Bytes of the replication stream so far.
 fn stream_bytes(connection: &mut Connection) -> u64 {

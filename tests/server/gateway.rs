@@ -1,11 +1,11 @@
 //! Gateways: servers beside an application that are no members.
 
-use crate::certificates::{settings, Authority};
+use crate::certificates::{Authority, settings};
 use crate::upgrade::{former_module, released_module};
-use cluster::strict::{verify, without_errors, Manner, Strict};
+use cluster::strict::{Manner, Strict, verify, without_errors};
 use cluster::{
-    free_port, holds_within, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup,
-    PATIENCE,
+    Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, free_port, holds_within, seconds, serial,
+    wait_for,
 };
 use std::path::PathBuf;
 

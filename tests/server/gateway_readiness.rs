@@ -1,12 +1,12 @@
 //! A gateway is ready only if a command would be served, and otherwise says why.
 
-use crate::certificates::{settings, Authority};
+use crate::certificates::{Authority, settings};
 use crate::gateway;
-use cluster::{free_port, holds_within, seconds, serial, wait_for, Options, Server, Setup, PATIENCE};
+use cluster::{Options, PATIENCE, Server, Setup, free_port, holds_within, seconds, serial, wait_for};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 

@@ -2,8 +2,8 @@
 
 use crate::gateway::{forwarding, ready, setup};
 use cluster::{
-    fetched_server, free_port, seconds, serial, wait_for, Cluster, Connection, Deployment, Options, Server,
-    Setup, Value, PATIENCE,
+    Cluster, Connection, Deployment, Options, PATIENCE, Server, Setup, Value, fetched_server, free_port,
+    seconds, serial, wait_for,
 };
 
 pub fn one_member() -> Cluster {

@@ -3,10 +3,10 @@
 use crate::gateway::{forwarding, ready, setup, tapped_follower, wait_health};
 use crate::upgrade::released_module;
 use cluster::{
-    fetched_server, require, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value,
-    CALM, PATIENCE,
+    CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, Value, fetched_server, require, seconds,
+    serial, wait_for,
 };
-use redisraft_restore::stage::{seal, SEAL_KEY};
+use redisraft_restore::stage::{SEAL_KEY, seal};
 use std::collections::BTreeSet;
 
 const ALL_KEYS: &str = "invalidate (nil)";

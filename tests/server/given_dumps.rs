@@ -2,8 +2,8 @@
 //! server has the settings that it needs.
 
 use crate::restore::{next, run_all};
+use cluster::{PATIENCE, Server, Setup, Value};
 use cluster::{compile_library, encode, fetched_server, seconds, serial, wait_for};
-use cluster::{Server, Setup, Value, PATIENCE};
 use std::fs;
 use std::process::Command;
 

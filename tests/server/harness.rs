@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use cluster::load::Load;
 use cluster::{
-    millis, seconds, serial, wait_for, Client, Connection, Failure, Fault, Proxy, Server, Setup, Value,
+    Client, Connection, Failure, Fault, Proxy, Server, Setup, Value, millis, seconds, serial, wait_for,
 };
 
 #[test]

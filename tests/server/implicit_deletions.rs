@@ -1,7 +1,7 @@
 //! Every node announces the keys and fields that expire or are evicted, as a plain server does.
 
 use crate::upgrade::released_module;
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, CALM, PATIENCE};
+use cluster::{CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
 const ARGUMENTS: &str = "--notify-keyspace-events KEghxe";
 

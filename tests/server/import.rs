@@ -1,7 +1,7 @@
 //! Moving in from a live server: `REPLICAOF`, then `RAFT.CLUSTER INIT`.
 
+use cluster::{Cluster, Connection, Options, PATIENCE, Server, Setup, Value, millis};
 use cluster::{fetched_server, free_port, seconds, serial, wait_for};
-use cluster::{millis, Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Instant;
 
@@ -93,10 +93,9 @@ fn an_incomplete_copy_founds_no_cluster() {
     node.run("CONFIG SET masterauth secret");
     assert!(copy(&mut node, old.port()).is_ok());
     assert!(node.run("RAFT.CLUSTER INIT").text().contains("may not be whole"));
-    assert!(node
-        .run(&format!("RAFT.CLUSTER JOIN {} FORCE", old.address()))
-        .text()
-        .contains("REPLICAOF NO ONE"));
+    assert!(
+        node.run(&format!("RAFT.CLUSTER JOIN {} FORCE", old.address())).text().contains("REPLICAOF NO ONE")
+    );
     admin.run("CONFIG SET repl-diskless-sync-delay 0");
     wait_for("the copy", PATIENCE, || node.run("GET key").text() == "value");
 

@@ -1,6 +1,6 @@
 //! Leadership and nodes that could not serve, and what else only a new connection or a restart would show.
 
-use cluster::{holds_within, seconds, serial, wait_for, Cluster, Connection, Server, Setup, PATIENCE};
+use cluster::{Cluster, Connection, PATIENCE, Server, Setup, holds_within, seconds, serial, wait_for};
 
 fn wait_for_ineligibility(cluster: &Cluster, seen_at: usize, word: &str) {
     let shows = |port| {

@@ -6,11 +6,11 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use cluster::load::Load;
+use cluster::{CALM, Cluster, Connection, Fault, Options, PATIENCE, Value, server_name};
 use cluster::{encode, fetched_server, millis, parse_info, require, seconds, serial, slow_script, wait_for};
-use cluster::{server_name, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE};
 
-use crate::sockets::client::{bulk, Client};
 use crate::sockets::Transports;
+use crate::sockets::client::{Client, bulk};
 
 const CLIENTS: usize = 200;
 

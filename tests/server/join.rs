@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cluster::load::noise;
 use cluster::{
-    free_port, millis, parse_info, peer_port, seconds, serial, wait_for, Cluster, Fault, Options, Server,
-    Setup, Value,
+    Cluster, Fault, Options, Server, Setup, Value, free_port, millis, parse_info, peer_port, seconds, serial,
+    wait_for,
 };
 
 const LIMIT: Duration = seconds(300);

@@ -5,7 +5,7 @@ use crate::gateway;
 use crate::restore::{ask, confirm, expect, next, next_second, restore, run_all};
 use crate::upgrade::released_module;
 use cluster::load::noise;
-use cluster::{fetched_server, seconds, serial, wait_for, Cluster, Connection, Options, PATIENCE};
+use cluster::{Cluster, Connection, Options, PATIENCE, fetched_server, seconds, serial, wait_for};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 fn single_node() -> Cluster {

@@ -5,10 +5,10 @@ use crate::unanswered::ask;
 use crate::vanish::Group;
 use cluster::load::Load;
 use cluster::machine::in_private_network;
-use cluster::{can_mount, require, Server, Setup};
 use cluster::{
-    compile_library, holds_within, millis, seconds, serial, Cluster, Fault, Options, CALM, PATIENCE,
+    CALM, Cluster, Fault, Options, PATIENCE, compile_library, holds_within, millis, seconds, serial,
 };
+use cluster::{Server, Setup, can_mount, require};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use crate::forwarding::{receive_all, send_all};
 use cluster::hand_over::is_handed_over;
 use cluster::history::Recorder;
-use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{can_mount, encode, fault_rounds, millis, require, seconds, serial, slow_script, wait_for};
+use cluster::strict::{Manner, Strict, verify, without_errors};
 use cluster::{Cluster, Connection, Filler, Hung, Options, Value};
+use cluster::{can_mount, encode, fault_rounds, millis, require, seconds, serial, slow_script, wait_for};
 
 const ALL: [Manner; 5] = [Manner::Plain, Manner::Plain, Manner::Cluster, Manner::Pipelined, Manner::Blocking];
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::{fetched_server, parse_info, seconds, serial, wait_for, Info, Server, Setup, Value, CALM};
+use cluster::{CALM, Info, Server, Setup, Value, fetched_server, parse_info, seconds, serial, wait_for};
 
 const LIMIT: Duration = seconds(240);
 /// For one condition: the machine may be busy with other things.

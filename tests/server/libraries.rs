@@ -1,6 +1,6 @@
 //! What StackExchange.Redis 3.1 and Lettuce send, and the answers that they need in order to find a new leader.
 
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Value};
+use cluster::{Cluster, Connection, Value, seconds, serial, wait_for};
 
 fn hand_over(cluster: &mut Cluster, to: usize) {
     cluster.transfer(to);

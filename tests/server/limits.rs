@@ -3,10 +3,10 @@
 use crate::gateway::{forwarding, ready, setup, wait_health};
 use crate::upgrade::released_module;
 use cluster::load::noise;
-use cluster::machine::{in_private_network, name_machines, Machine};
+use cluster::machine::{Machine, in_private_network, name_machines};
 use cluster::{
-    millis, seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, Setup, CALM,
-    PATIENCE,
+    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, millis, seconds, serial,
+    wait_for,
 };
 
 /// The lowest limits that a server accepts, and an output limit below the size of the server's output blocks.

@@ -3,7 +3,7 @@
 mod delivery;
 
 use cluster::{
-    free_port, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, CALM, PATIENCE,
+    CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, Value, free_port, seconds, serial, wait_for,
 };
 use std::io::ErrorKind;
 

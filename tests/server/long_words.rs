@@ -3,7 +3,7 @@
 //! `WORD_BYTES=10000000 cargo test --test server long_words::each` tries longer words.
 
 use crate::gateway::{forwarding, ready, setup};
-use cluster::{free_port, number_of, seconds, serial, Cluster, Options, Server, Setup, Value};
+use cluster::{Cluster, Options, Server, Setup, Value, free_port, number_of, seconds, serial};
 
 /// No error, and no line of a server's log, may be longer.
 const MAX_LINE_BYTES: usize = 2000;

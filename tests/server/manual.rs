@@ -2,7 +2,7 @@
 //!
 //! The supervisor acts like Debian's unit: it restarts a server that has exited, unless `systemctl` has stopped it.
 
-use cluster::{wait_for, Cluster, Connection, Server, Setup, PATIENCE};
+use cluster::{Cluster, Connection, PATIENCE, Server, Setup, wait_for};
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::Path;

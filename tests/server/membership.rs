@@ -1,7 +1,7 @@
 //! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 
-use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{can_mount, require, seconds, serial, wait_for, CALM};
+use cluster::strict::{Manner, Strict, verify, without_errors};
+use cluster::{CALM, can_mount, require, seconds, serial, wait_for};
 use cluster::{Client, Cluster, Fault, Options, Server, Setup, Value};
 
 const CLIENTS: [Manner; 3] = [Manner::Plain, Manner::Cluster, Manner::Pipelined];

@@ -4,7 +4,7 @@
 use std::fs;
 
 use cluster::load::Load;
-use cluster::{seconds, serial, wait_for, Cluster, Options, Server, Setup};
+use cluster::{Cluster, Options, Server, Setup, seconds, serial, wait_for};
 
 fn in_memory(size: usize) -> Options {
     let arguments =

@@ -3,8 +3,8 @@
 use crate::digest::slices::{counters, wait_for_agreement};
 use cluster::hand_over::{in_time, until_in_time};
 use cluster::{
-    require, seconds, serial, server_name, wait_for, Cluster, Connection, Fault, Options, Value, CALM,
-    PATIENCE,
+    CALM, Cluster, Connection, Fault, Options, PATIENCE, Value, require, seconds, serial, server_name,
+    wait_for,
 };
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -199,9 +199,9 @@ fn slices_have_the_values_of_known_types_and_read_them_unnoticed() {
     require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut connection = cluster.connect(leader);
-    assert!(connection
-        .run("CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0")
-        .is_ok());
+    assert!(
+        connection.run("CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0").is_ok()
+    );
     for line in [
         "TS.INCRBY series 1",
         "TOPK.ADD ranking 1",
@@ -216,10 +216,12 @@ fn slices_have_the_values_of_known_types_and_read_them_unnoticed() {
     wait_for_agreement(&cluster, leader);
     let after = counters(&cluster, leader);
     assert_eq!((connection.run("OBJECT FREQ document"), after), before);
-    assert!(cluster
-        .server_at(leader)
-        .log_text()
-        .contains("not compared: values of type other-any (1, such as key \"k\""));
+    assert!(
+        cluster
+            .server_at(leader)
+            .log_text()
+            .contains("not compared: values of type other-any (1, such as key \"k\"")
+    );
     assert_eq!(cluster.number(leader, "raft_digest_skipped"), 1);
     for key in ["series", "ranking", "filter", "document"] {
         cluster.local(follower, &format!("OTHER.STRAY {key}"));

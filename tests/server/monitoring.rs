@@ -1,12 +1,12 @@
 //! What an operator watches: the server's log, the metrics of redis_exporter, and the alerts and queries of `monitoring/`.
 //! The ignored tests need the programs that `scripts/checks/monitoring.sh` fetches.
 
-use crate::latency::{Stage, NEVER_SLOW};
+use crate::latency::{NEVER_SLOW, Stage};
 use crate::manual::block;
 use cluster::hand_over::is_handed_over;
-use cluster::load::{noise, Load};
+use cluster::load::{Load, noise};
 use cluster::{
-    free_port, holds_within, seconds, serial, wait_for, Cluster, Fault, Filler, Options, CALM, PATIENCE,
+    CALM, Cluster, Fault, Filler, Options, PATIENCE, free_port, holds_within, seconds, serial, wait_for,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
@@ -139,7 +139,7 @@ fn the_exporter_shows_every_number_of_every_node() {
                 value.split(',').filter_map(|pair| pair.split_once('=')).filter(|(part, _)| *part != "addr");
             let names: Vec<String> = match name.as_str() {
                 "raft_git_sha1" | "raft_dbid" | "raft_snapshot_filename" | "raft_digest_last_difference" => {
-                    continue
+                    continue;
                 }
                 _ if value.starts_with("id=") => parts.map(|(part, _)| format!("{name}_{part}")).collect(),
                 _ => vec![name],
@@ -243,11 +243,9 @@ fn alerts_fire_when_and_only_when_something_is_wrong() {
     (0..3).for_each(|node| limit_memory(&cluster, node, 1 << 30));
     let back_up_to = |cluster: &Cluster, directory: &str| {
         for node in 0..3 {
-            assert!(cluster
-                .connect(node)
-                .call(&["CONFIG", "SET", "raft.backup-dir", directory])
-                .unwrap()
-                .is_ok());
+            assert!(
+                cluster.connect(node).call(&["CONFIG", "SET", "raft.backup-dir", directory]).unwrap().is_ok()
+            );
         }
     };
     let backups = tempfile::tempdir().unwrap();

@@ -1,6 +1,6 @@
 //! Adding the module to a server that has data, users and a configuration, and running that server without it again.
 
-use cluster::{module_library, seconds, serial, wait_for, Cluster, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Server, Setup, module_library, seconds, serial, wait_for};
 use redisraft_model::settings::SETTINGS;
 use std::fs;
 use std::path::Path;

@@ -5,8 +5,8 @@ use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 
 use cluster::hand_over::{in_time, until_in_time};
+use cluster::{CALM, Cluster, Connection, Options, PATIENCE, Value};
 use cluster::{encode, is_native, millis, parse_info, require, seconds, serial, slow_script, wait_for};
-use cluster::{Cluster, Connection, Options, Value, CALM, PATIENCE};
 
 const SLOW_SCRIPT: &str =
     "local n = 0 for i = 1, 10000000 do n = n + 1 end return redis.call('INCR', 'slow')";

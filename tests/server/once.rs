@@ -1,6 +1,6 @@
 //! `RAFT.ONCE`: a command that is sent again is answered again, and executed once.
 
-use cluster::{seconds, serial, wait_for, Client, Cluster, Fault, Server, Setup, Value};
+use cluster::{Client, Cluster, Fault, Server, Setup, Value, seconds, serial, wait_for};
 
 #[test]
 fn a_retry_gets_the_first_reply() {

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use cluster::history::Recorder;
 use cluster::load::Load;
-use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Fault, Options, Value};
+use cluster::{Client, Cluster, Fault, Options, Value, millis, seconds, serial, wait_for};
 
 /// The election timeout of clusters in tests.
 const ELECTION_TIMEOUT_MS: u64 = 1000;

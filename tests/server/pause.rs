@@ -4,10 +4,10 @@ use std::thread::sleep;
 
 use cluster::hand_over::{in_time, is_handed_over, until_in_time};
 use cluster::load::Load;
-use cluster::{
-    encode, millis, parse_info, require, seconds, serial, server_name, slow_script, wait_for, PATIENCE,
-};
 use cluster::{Cluster, Connection, Fault, Options};
+use cluster::{
+    PATIENCE, encode, millis, parse_info, require, seconds, serial, server_name, slow_script, wait_for,
+};
 
 /// Ways to write, each with the reply to its last command, which is the one that a pause of writes postpones.
 const WRITES: [(&[&[&str]], &str); 5] = [

@@ -1,6 +1,6 @@
 //! Pipelined reads after `READONLY` share one confirmation from the leader.
 
-use cluster::{millis, require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, PATIENCE};
+use cluster::{Cluster, Connection, Fault, Options, PATIENCE, millis, require, seconds, serial, wait_for};
 
 /// Starts a cluster that keeps its leader, however busy the machine is.
 fn steady(options: Options) -> Cluster {

@@ -1,6 +1,6 @@
 //! With `raft.plain-server yes` every node answers as a server without the module does.
 
-use cluster::{seconds, serial, Cluster, Connection, Options, Server, Setup, CALM};
+use cluster::{CALM, Cluster, Connection, Options, Server, Setup, seconds, serial};
 
 /// The answers by which programs tell a cluster, a Sentinel or a replica from a plain server.
 fn answers(mut connection: Connection) -> Vec<String> {

@@ -1,10 +1,10 @@
 //! Linearizable reads on followers, for connections that have sent `READONLY`.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use cluster::{millis, seconds, serial, wait_for, Client, Cluster, Connection, Fault, Options, Value};
+use cluster::{Client, Cluster, Connection, Fault, Options, Value, millis, seconds, serial, wait_for};
 
 fn readonly(cluster: &Cluster, node: usize) -> Connection {
     let mut connection = cluster.connect(node);
@@ -39,10 +39,9 @@ fn a_follower_answers_reads_of_connections_that_asked_for_it() {
         connection.call(&["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "k"]).unwrap().text(),
         "value"
     );
-    assert!(connection
-        .call(&["EVAL_RO", "return redis.call('SET', 'k', 'x')", "0"])
-        .unwrap()
-        .is_error("ERR"));
+    assert!(
+        connection.call(&["EVAL_RO", "return redis.call('SET', 'k', 'x')", "0"]).unwrap().is_error("ERR")
+    );
     assert!(connection.run("LLEN k").is_error("WRONGTYPE"));
     assert!(connection.run("SELECT 3").is_ok());
     assert_eq!(connection.run("GET k"), Value::Nil);

@@ -2,7 +2,7 @@
 
 use cluster::history::Recorder;
 use cluster::load::Load;
-use cluster::{seconds, serial, wait_for, Client, Cluster, Connection, Fault, Options, Value};
+use cluster::{Client, Cluster, Connection, Fault, Options, Value, seconds, serial, wait_for};
 
 fn with_leases(proxied: bool) -> Cluster {
     let module_arguments =

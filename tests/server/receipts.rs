@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use cluster::damage::find_entry;
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value};
+use cluster::{Cluster, Connection, Fault, Options, Value, seconds, serial, wait_for};
 
 use crate::forwarding::{receive_all, send_all, wait_outstanding};
 
@@ -252,11 +252,7 @@ fn kill_or_hand_over(cluster: &mut Cluster, leader: usize, node: usize) {
 }
 
 fn rounds() -> usize {
-    if std::env::var_os("FULL").is_some() {
-        100
-    } else {
-        6
-    }
+    if std::env::var_os("FULL").is_some() { 100 } else { 6 }
 }
 
 #[test]

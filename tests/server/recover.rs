@@ -7,7 +7,7 @@ use std::process::Output;
 
 use cluster::damage::{index_of, raftlog_tool};
 use cluster::load::Load;
-use cluster::{seconds, serial, wait_for, Client, Cluster, Options};
+use cluster::{Client, Cluster, Options, seconds, serial, wait_for};
 use redisraft_storage::log::Reader;
 
 /// Servers of which the first three are a cluster, and the others, if any, are stopped and know nothing.

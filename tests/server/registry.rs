@@ -4,8 +4,8 @@
 use crate::gateway::{forwarding, ready, setup};
 use crate::upgrade::released_module;
 use cluster::{
-    holds_within, millis, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup,
-    Value, PATIENCE,
+    Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, Value, holds_within, millis, seconds,
+    serial, wait_for,
 };
 use std::time::Instant;
 

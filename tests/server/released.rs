@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use cluster::{seconds, serial, wait_for, Cluster, Connection};
+use cluster::{Cluster, Connection, seconds, serial, wait_for};
 
 /// What `redis-cli -c` prints for these lines, without its notes on redirections.
 fn cli(port: u16, lines: &str) -> Vec<String> {

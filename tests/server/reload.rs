@@ -1,7 +1,7 @@
 //! `DEBUG RELOAD` and `DEBUG LOADAOF` rebuild the leader's dataset from its snapshot and log.
 
 use cluster::load::Load;
-use cluster::{millis, seconds, serial, wait_for, Cluster, Server, Setup, PATIENCE};
+use cluster::{Cluster, PATIENCE, Server, Setup, millis, seconds, serial, wait_for};
 
 #[test]
 fn the_dataset_comes_back_with_its_expired_keys_and_in_the_encodings_of_a_dump() {

@@ -2,7 +2,7 @@
 
 use crate::advice::{paste, start_gateway, start_sharing, wait_reply};
 use crate::clones::{assert_nobody_moved, options, start_on, volume_of};
-use cluster::{free_port, seconds, serial, Cluster, Server};
+use cluster::{Cluster, Server, free_port, seconds, serial};
 
 fn addresses(cluster: &Cluster) -> String {
     (0..cluster.size())

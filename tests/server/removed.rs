@@ -1,7 +1,7 @@
 //! Servers whose `rename-command` has removed commands: the module works, or says what it needs.
 
 use crate::start::refused;
-use cluster::{seconds, serial, wait_for, Cluster, Options, Setup, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Setup, seconds, serial, wait_for};
 
 /// Two blanks make an empty argument.
 pub fn without(names: &str) -> String {

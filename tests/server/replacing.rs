@@ -1,7 +1,7 @@
 //! `raft.replace-lost-nodes`: a node that has lost its disk comes back by itself.
 
 use cluster::load::Load;
-use cluster::{seconds, serial, wait_for, Cluster, Options, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, seconds, serial, wait_for};
 
 #[test]
 fn an_empty_leader_replaces_its_former_self_under_load() {

@@ -2,12 +2,12 @@
 
 use crate::membership::remove_amid_elections;
 use cluster::damage::raftlog_tool;
-use cluster::load::{noise, Load};
-use cluster::machine::{in_private_network, Machine};
+use cluster::load::{Load, noise};
+use cluster::machine::{Machine, in_private_network};
+use cluster::{Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, Value};
 use cluster::{
     fetched_server, full_run, holds_within, is_native, millis, parse_info, seconds, serial, wait_for,
 };
-use cluster::{Cluster, Connection, Fault, Options, Server, Setup, Value, PATIENCE};
 use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
@@ -25,11 +25,13 @@ fn start(size: usize, arguments: &[&str]) -> Cluster {
 }
 
 fn follow(replica: &Server, node: &Server) {
-    assert!(replica
-        .connect()
-        .run(&format!("REPLICAOF 127.0.0.1 {}", node.replication_port()))
-        .text()
-        .starts_with("OK"));
+    assert!(
+        replica
+            .connect()
+            .run(&format!("REPLICAOF 127.0.0.1 {}", node.replication_port()))
+            .text()
+            .starts_with("OK")
+    );
 }
 
 fn replica_of(node: &Server) -> Server {

@@ -3,7 +3,7 @@
 use crate::gateway::{forwarding, ready, setup};
 use cluster::damage::find_entry;
 use cluster::{
-    encode, require, seconds, serial, server_name, wait_for, Cluster, Options, Server, Setup, PATIENCE,
+    Cluster, Options, PATIENCE, Server, Setup, encode, require, seconds, serial, server_name, wait_for,
 };
 use std::io::{Read, Write};
 use std::net::TcpStream;

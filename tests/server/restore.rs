@@ -3,7 +3,7 @@
 use crate::backups::{back_up, load_export};
 use cluster::load::noise;
 use cluster::{
-    fetched_server, seconds, serial, wait_for, Cluster, Connection, Options, Server, Setup, Value, PATIENCE,
+    Cluster, Connection, Options, PATIENCE, Server, Setup, Value, fetched_server, seconds, serial, wait_for,
 };
 use std::time::{Instant, UNIX_EPOCH};
 

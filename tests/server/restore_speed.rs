@@ -2,7 +2,7 @@
 
 use crate::restore::{ask, confirm, next, next_second};
 use cluster::load::noise;
-use cluster::{millis, number_of, seconds, serial, wait_for, Cluster, Connection};
+use cluster::{Cluster, Connection, millis, number_of, seconds, serial, wait_for};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -118,7 +118,9 @@ fn a_return_to_a_past_time() {
         ways[0],
         ways[1]
     );
-    println!("| | all keys: plan | confirmation | a tenth, by `MATCH`: plan | confirmation |\n|---|---|---|---|---|");
+    println!(
+        "| | all keys: plan | confirmation | a tenth, by `MATCH`: plan | confirmation |\n|---|---|---|---|---|"
+    );
     for (row, name) in ROWS.iter().enumerate() {
         println!(
             "| {name} | {} |",

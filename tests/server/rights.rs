@@ -1,6 +1,6 @@
 //! A user without rights gets nothing but errors, also for the commands that the module answers in the server's place.
 
-use cluster::{fetched_server, seconds, serial, Cluster, Connection, Options, Value};
+use cluster::{Cluster, Connection, Options, Value, fetched_server, seconds, serial};
 
 /// The server allows these to every user, or they end the connection.
 const FOR_EVERYBODY: [&str; 4] = ["auth", "hello", "quit", "reset"];

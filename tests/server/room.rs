@@ -1,7 +1,7 @@
 //! The warnings that disk or memory will not suffice for the next snapshot.
 
 use cluster::load::noise;
-use cluster::{can_mount, require, seconds, serial, wait_for, Server, Setup, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, can_mount, require, seconds, serial, wait_for};
 use std::fs;
 
 const MIB: u64 = 1 << 20;

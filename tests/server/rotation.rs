@@ -1,9 +1,9 @@
 //! `RAFT.ROTATE_SECRET` on real servers.
 
 use cluster::load::Load;
-use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{millis, seconds, serial, wait_for, Cluster, Connection, Options, PATIENCE};
-use redisraft_net::{proof, ForwardedSession, PeerIdentity};
+use cluster::strict::{Manner, Strict, verify, without_errors};
+use cluster::{Cluster, Connection, Options, PATIENCE, millis, seconds, serial, wait_for};
+use redisraft_net::{ForwardedSession, PeerIdentity, proof};
 use redisraft_storage::log::Reader;
 use std::fs;
 

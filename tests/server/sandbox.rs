@@ -3,15 +3,15 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use cluster::built::program;
-use cluster::machine::{in_private_network, Machine};
+use cluster::machine::{Machine, in_private_network};
 use cluster::{
-    free_port, module_library, peer_port, redis_server, seconds, serial, wait_for, Client, Connection,
-    PATIENCE,
+    Client, Connection, PATIENCE, free_port, module_library, peer_port, redis_server, seconds, serial,
+    wait_for,
 };
 use tempfile::TempDir;
 

@@ -3,8 +3,8 @@
 use crate::gateway::{forwarding, ready, setup};
 use crate::upgrade::{former_module, upgrade};
 use cluster::{
-    encode, seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, Setup, Value,
-    CALM, PATIENCE,
+    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, Value, encode, seconds,
+    serial, wait_for,
 };
 use std::collections::BTreeSet;
 
@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 const ELEMENTS: usize = 1000;
 const FILL: &str = "for i = 1, ARGV[1] do local name = 'e' .. i redis.call('SET', name, i) \
                     redis.call('HSET', 'h', name, i) redis.call('SADD', 's', name) redis.call('ZADD', 'z', i, name) end";
-const LIBRARY: &str =
-    "#!lua name=scans\nredis.register_function{function_name = 'page', flags = {'no-writes'}, \
+const LIBRARY: &str = "#!lua name=scans\nredis.register_function{function_name = 'page', flags = {'no-writes'}, \
                        callback = function(_, words) return redis.call(unpack(words)) end}";
 const COMMANDS: [&str; 4] = ["SCAN", "HSCAN h", "SSCAN s", "ZSCAN z"];
 /// What stands before the command. `MULTI` is a command of its own.

@@ -2,7 +2,7 @@
 
 use crate::gateway::{ready, setup, wait_health};
 use crate::gateway_settings::{assert_replies, one_member};
-use cluster::{module_library, seconds, serial, Connection, Server, Setup};
+use cluster::{Connection, Server, Setup, module_library, seconds, serial};
 
 const PASSWORD: &str = "hunter2";
 
@@ -19,11 +19,9 @@ fn password_argument_is_hidden_and_survives_config_rewrite() {
     let _serial = serial(seconds(180));
     let (cluster, directory) = (one_member(), tempfile::tempdir().unwrap());
     let rule = format!(">{PASSWORD} x");
-    assert!(cluster
-        .connect(0)
-        .call(&["ACL", "SETUSER", "gateway", "on", &rule, "+raft.tap"])
-        .unwrap()
-        .is_ok());
+    assert!(
+        cluster.connect(0).call(&["ACL", "SETUSER", "gateway", "on", &rule, "+raft.tap"]).unwrap().is_ok()
+    );
     let file = directory.path().join("redis.conf");
     for argument in [format!("\"cluster-password={PASSWORD} x\""), format!("cluster-password '{PASSWORD} x'")]
     {

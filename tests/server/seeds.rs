@@ -1,10 +1,10 @@
 //! Clusters that form themselves from `raft.seeds`, and `RAFT.HEALTH` on the way there.
 
 use crate::membership::remove_amid_elections;
-use cluster::machine::{in_private_network, name_machines, Machine};
+use cluster::machine::{Machine, in_private_network, name_machines};
 use cluster::{
-    holds_within, millis, module_library, number_of, seconds, serial, wait_for, Connection, Server, Setup,
-    PATIENCE,
+    Connection, PATIENCE, Server, Setup, holds_within, millis, module_library, number_of, seconds, serial,
+    wait_for,
 };
 use redisraft_consensus::random::split_mix;
 use std::collections::BTreeSet;
@@ -404,9 +404,11 @@ fn the_pods_of_the_stateful_set_keep_their_data_when_all_addresses_change() {
                 )
             });
             wait_for("the start", PATIENCE, || places.iter().all(|machine| passes(machine, "startupProbe")));
-            assert!(places
-                .iter()
-                .all(|machine| passes(machine, "livenessProbe") && !passes(machine, "readinessProbe")));
+            assert!(
+                places
+                    .iter()
+                    .all(|machine| passes(machine, "livenessProbe") && !passes(machine, "readinessProbe"))
+            );
             // DNS follows later.
             name_machines(&[0, 1, 2].map(|pod| {
                 (places[pod], format!("redis-raft-{pod}.redis-raft redis-raft-{pod}.redis-raft.shop.svc"))

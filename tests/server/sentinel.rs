@@ -2,7 +2,7 @@
 
 use crate::raw_replies::dialogue;
 use cluster::{
-    free_port, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup, Value,
+    Cluster, Connection, Fault, Options, Server, Setup, Value, free_port, seconds, serial, wait_for,
 };
 
 const ASK: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -54,10 +54,12 @@ fn both_ports_name_the_members_and_announce_a_new_leader() {
                 ports.iter().all(|other| others.contains(&format!("port {other} ")) == (other != port))
                     && sentinel.run("SENTINEL CKQUORUM mymaster").text().starts_with("OK 3 usable")
             });
-            assert!(sentinel
-                .run("SENTINEL MASTERS")
-                .text()
-                .contains("num-slaves 2 num-other-sentinels 2 quorum 2"));
+            assert!(
+                sentinel
+                    .run("SENTINEL MASTERS")
+                    .text()
+                    .contains("num-slaves 2 num-other-sentinels 2 quorum 2")
+            );
             assert_eq!(sentinel.run("SUBSCRIBE +switch-master").text(), "subscribe +switch-master 1");
             subscribers.push(sentinel);
         }
@@ -257,9 +259,9 @@ fn the_sentinel_port_answers_as_a_stock_sentinel() {
 
     let mut connection = open(port);
     assert!(connection.run("GET k").is_error("ERR unknown command 'get'"));
-    assert!(connection
-        .run(&format!("SUBSCRIBE {}", "x".repeat(129)))
-        .is_error("ERR at most 64 subscriptions"));
+    assert!(
+        connection.run(&format!("SUBSCRIBE {}", "x".repeat(129))).is_error("ERR at most 64 subscriptions")
+    );
     connection.send_raw(b"*1\r\n$999999\r\n").expect("sent");
     assert!(
         connection.receive().expect("a reason").is_error("ERR Protocol error") && is_closed(&mut connection)
@@ -281,7 +283,9 @@ impl StockSentinel {
     pub fn start(master_port: u16) -> Self {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
         let file = directory.path().join("sentinel.conf");
-        let text = format!("bind 127.0.0.1\nport {port}\nlogfile /dev/null\nsentinel monitor shop 127.0.0.1 {master_port} 1\n");
+        let text = format!(
+            "bind 127.0.0.1\nport {port}\nlogfile /dev/null\nsentinel monitor shop 127.0.0.1 {master_port} 1\n"
+        );
         std::fs::write(&file, text).expect("a file");
         let process = std::process::Command::new(cluster::redis_server())
             .arg(file)

@@ -4,10 +4,10 @@ mod logins;
 mod settings;
 
 use cluster::damage::raftlog_tool;
-use cluster::{
-    fetched_server, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup, Value,
-};
 use cluster::{CALM, PATIENCE};
+use cluster::{
+    Cluster, Connection, Fault, Options, Server, Setup, Value, fetched_server, seconds, serial, wait_for,
+};
 use std::process::Command;
 
 fn arguments(further: &[&str]) -> Vec<String> {

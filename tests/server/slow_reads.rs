@@ -1,6 +1,6 @@
 //! A disk that is slow to deliver old entries delays those who need them, and nobody else.
 
-use cluster::{compile_library, millis, seconds, serial, wait_for, Cluster, Options, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, compile_library, millis, seconds, serial, wait_for};
 use std::fs;
 use std::path::Path;
 use std::time::Instant;

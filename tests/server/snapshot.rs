@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::damage::{assert_clean, flip_bit, segments};
-use cluster::load::{noise, Load};
-use cluster::{millis, require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value};
+use cluster::load::{Load, noise};
+use cluster::{Cluster, Connection, Fault, Options, Value, millis, require, seconds, serial, wait_for};
 
 /// A cluster whose logs have small segments, and are compacted by themselves beyond `max_bytes`.
 fn options(size: usize, max_bytes: u64) -> Options {

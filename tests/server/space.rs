@@ -1,7 +1,7 @@
 //! Full disks: while no majority can write, reads continue and writes are refused.
 
-use cluster::{can_mount, encode, millis, require, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Filler, Options, Value};
+use cluster::{can_mount, encode, millis, require, seconds, serial, wait_for};
 
 const REFUSED: &str = "MISCONF No majority of the nodes can write";
 

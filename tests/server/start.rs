@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use cluster::{
-    can_mount, free_port, module_library, parse_info, require, seconds, serial, wait_for, Account, Cluster,
-    Connection, Options, Server, Setup, Value,
+    Account, Cluster, Connection, Options, Server, Setup, Value, can_mount, free_port, module_library,
+    parse_info, require, seconds, serial, wait_for,
 };
 
 /// A server that is started with the words of a line of the manual after `redis-server`, in its own directory.
@@ -433,10 +433,9 @@ fn settings_that_the_module_needs_stay() {
         assert_eq!(connection.run(&format!("CONFIG GET {name}")).text(), format!("{name} {kept}"));
     }
     let limits = "normal 0 0 0 replica 1mb 1mb 1 pubsub 0 0 0";
-    assert!(connection
-        .call(&["CONFIG", "SET", "client-output-buffer-limit", limits])
-        .expect("a reply")
-        .is_ok());
+    assert!(
+        connection.call(&["CONFIG", "SET", "client-output-buffer-limit", limits]).expect("a reply").is_ok()
+    );
     let limits = connection.run("CONFIG GET client-output-buffer-limit").text();
     assert!(limits.contains("slave 0 0 0") || limits.contains("replica 0 0 0"), "{limits}");
     let text = cluster.server(0).log_text();

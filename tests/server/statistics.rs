@@ -1,7 +1,7 @@
 //! `CONFIG RESETSTAT` changes no decision of the module.
 
 use crate::import::{copied, source};
-use cluster::{module_library, seconds, serial, wait_for, Server, Setup, Value, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, Value, module_library, seconds, serial, wait_for};
 
 #[test]
 fn copy_that_differs_from_its_source_is_refused_after_config_resetstat() {

@@ -1,6 +1,6 @@
 //! The cluster as an administrator sees it at any node, through `redis-cli`.
 
-use cluster::{holds_within, seconds, serial, wait_for, Cluster, PATIENCE};
+use cluster::{Cluster, PATIENCE, holds_within, seconds, serial, wait_for};
 use std::process::Command;
 
 /// Whether `redis-cli -e` succeeds, and all that it prints.

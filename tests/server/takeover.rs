@@ -3,11 +3,11 @@
 use super::import::{copied, source};
 use super::manual::{block, follow, shut_down, with_file};
 use super::sentinel::StockSentinel;
+use cluster::{Cluster, Connection, Options, PATIENCE, Server, Setup, Value};
 use cluster::{millis, number_of, seconds, serial, wait_for};
-use cluster::{Cluster, Connection, Options, Server, Setup, Value, PATIENCE};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,8 +23,7 @@ struct Writer {
 
 impl Writer {
     fn start(old: u16, locate: impl Fn() -> Option<u16> + Send + 'static) -> Writer {
-        const ROUND: &str =
-            "redis.call('SELECT',3) for i=1,49 do redis.call('SET',i..':'..ARGV[1],1,'PX',20*i) end \
+        const ROUND: &str = "redis.call('SELECT',3) for i=1,49 do redis.call('SET',i..':'..ARGV[1],1,'PX',20*i) end \
                              return redis.call('INCR','rounds')";
         let answered = Arc::new(AtomicI64::new(0));
         let count = answered.clone();

@@ -1,12 +1,12 @@
 //! Nodes that talk TLS, with the certificates of their servers.
 
-use crate::certificates::{settings, text, Authority};
+use crate::certificates::{Authority, settings, text};
 use crate::manual::{block, follow};
 use cluster::hand_over::is_handed_over;
-use cluster::{free_port, parse_info, seconds, serial, wait_for, Connection, Server, Setup, Value, CALM};
+use cluster::{CALM, Connection, Server, Setup, Value, free_port, parse_info, seconds, serial, wait_for};
 use redisraft_net::TlsFiles;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -257,10 +257,9 @@ fn dates_of_certificates_are_shown_at_every_node_while_the_links_are_open() {
     assert_eq!(second.field("raft_certificate_end_time_peers_own"), end);
     assert_ne!(second.field("raft_certificate_end_time_clients_own"), end);
     assert_eq!(second.field("raft_certificate_expiring"), "yes");
-    assert!(second
-        .connect()
-        .run(&format!("CONFIG SET tls-cert-file {}", text(&expiring.certificate)))
-        .is_ok());
+    assert!(
+        second.connect().run(&format!("CONFIG SET tls-cert-file {}", text(&expiring.certificate))).is_ok()
+    );
     assert_eq!(second.field("raft_certificate_end_time_clients_own"), end);
     says(first, "INFO raft", &format!("_certificate_end_time:{end}"));
     says(first, "RAFT.HEALTH CLUSTER", "the certificate for peers is not valid before");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster::{
-    is_native, require, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM,
+    CALM, Cluster, Connection, Fault, Options, Value, is_native, require, seconds, serial, wait_for,
 };
 
 const CHANNEL: &str = "__redis__:invalidate";

@@ -7,12 +7,12 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{channel, Receiver};
+use std::sync::mpsc::{Receiver, channel};
 
-use cluster::{seconds, serial, CALM, PATIENCE};
+use cluster::{CALM, PATIENCE, seconds, serial};
 
 use crate::latency::NEVER_SLOW;
-use crate::sandbox::{free_ports, Home};
+use crate::sandbox::{Home, free_ports};
 
 /// The sandbox's default port. The test replaces it, and those of the three nodes after it.
 const PORT: u16 = 6400;

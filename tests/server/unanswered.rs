@@ -2,7 +2,7 @@
 
 use crate::vanish::Group;
 use cluster::machine::in_private_network;
-use cluster::{holds_within, seconds, serial, wait_for, Cluster, Server, Setup, CALM, PATIENCE};
+use cluster::{CALM, Cluster, PATIENCE, Server, Setup, holds_within, seconds, serial, wait_for};
 
 /// The reply to `command` on one line.
 pub fn ask(server: &Server, command: &str) -> String {

@@ -1,8 +1,8 @@
 //! `CLIENT UNBLOCK` of a client whose command waits at another server.
 
 use crate::deadlines::{calm_cluster_with_gateway, sent, wait_for_waits};
-use cluster::{seconds, serial, wait_for, Connection, Value, PATIENCE};
-use std::io::{read_to_string, Write};
+use cluster::{Connection, PATIENCE, Value, seconds, serial, wait_for};
+use std::io::{Write, read_to_string};
 use std::net::TcpStream;
 use std::time::Duration;
 

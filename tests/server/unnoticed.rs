@@ -1,7 +1,7 @@
 //! The state that a server keeps for a connection or for itself: a client of a forwarding node finds it as on the leader.
 
 use cluster::{
-    is_native, require, seconds, serial, slow_script, wait_for, Cluster, Connection, Options, Value, CALM,
+    CALM, Cluster, Connection, Options, Value, is_native, require, seconds, serial, slow_script, wait_for,
 };
 
 fn start(settings: &[&str]) -> Cluster {
@@ -93,8 +93,10 @@ fn a_script_that_was_flushed_or_refused_does_not_come_back() {
     for connection in [&mut at_leader, &mut client] {
         let lines = format!("ACL SETUSER few on nopass +auth;AUTH few any;SCRIPT LOAD {}", scripts[2]);
         assert!(last_reply(connection, &lines).starts_with("NOPERM"));
-        assert!(last_reply(connection, &format!("AUTH default any;SCRIPT LOAD {}", scripts[3]))
-            .starts_with("ERR"));
+        assert!(
+            last_reply(connection, &format!("AUTH default any;SCRIPT LOAD {}", scripts[3]))
+                .starts_with("ERR")
+        );
     }
     cluster.transfer(node);
     for connection in [&mut at_leader, &mut client] {
@@ -108,10 +110,9 @@ fn a_slow_script_is_killed_through_the_node_that_has_forwarded_it() {
     let _serial = serial(seconds(120));
     let mut cluster = start(&CALM);
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    assert!(cluster
-        .connect(leader)
-        .run("CONFIG SET busy-reply-threshold 10 raft.main-stall-limit 0")
-        .is_ok());
+    assert!(
+        cluster.connect(leader).run("CONFIG SET busy-reply-threshold 10 raft.main-stall-limit 0").is_ok()
+    );
     let (mut slow, mut killer) = (cluster.connect(follower), cluster.connect(follower));
     assert!(killer.run("FUNCTION KILL").is_error("NOTBUSY"));
     slow.send(&["EVAL", &slow_script(seconds(60), "return 1"), "0"]).expect("sent");
@@ -161,9 +162,9 @@ fn the_state_of_a_connection_and_the_rights_of_its_user_are_as_on_the_leader() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     for node in [leader, follower] {
         let mut admin = cluster.connect(node);
-        assert!(admin
-            .run("ACL SETUSER few on nopass ~a resetchannels +multi +exec +set +get +publish")
-            .is_ok());
+        assert!(
+            admin.run("ACL SETUSER few on nopass ~a resetchannels +multi +exec +set +get +publish").is_ok()
+        );
         assert!(admin.run("ACL SETUSER stuck on nopass ~* +multi +set +get").is_ok());
     }
     let is_new = is_native(&mut cluster.connect(leader));

@@ -3,8 +3,8 @@
 mod shipped;
 mod since_0_3;
 
-use cluster::strict::{verify, without_errors, Manner, Strict};
-use cluster::{millis, seconds, serial, wait_for, Cluster, Options, CALM};
+use cluster::strict::{Manner, Strict, verify, without_errors};
+use cluster::{CALM, Cluster, Options, millis, seconds, serial, wait_for};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -27,11 +27,7 @@ pub fn former_module() -> PathBuf {
 fn former_module_before_0_4() -> PathBuf {
     let former = former_module();
     let is_older = ["0.1.0", "0.2.0"].iter().any(|it| former.ends_with(format!("{it}/libredisraft.so")));
-    if is_older {
-        former
-    } else {
-        released_module("0.3.0")
-    }
+    if is_older { former } else { released_module("0.3.0") }
 }
 
 fn built(module: PathBuf) -> PathBuf {

@@ -3,12 +3,12 @@
 //! `scripts/bench/vanish.sh` runs the measurements, which are ignored otherwise.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{channel, Sender};
+use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
-use cluster::machine::{in_private_network, Machine};
-use cluster::{encode, millis, number_of, parse_info, seconds, serial, wait_for};
+use cluster::machine::{Machine, in_private_network};
 use cluster::{Cluster, Connection, Info, Options, Server, Setup, Value};
+use cluster::{encode, millis, number_of, parse_info, seconds, serial, wait_for};
 
 /// How a host vanishes, and comes back.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,7 @@
 //! Servers of several versions in one cluster. The newer ones are fetched by `scripts/servers.sh`; where they are missing the tests
 //! say so and pass.
 
-use cluster::{fetched_server, seconds, serial, server_name, wait_for, Cluster, Options, Value};
+use cluster::{Cluster, Options, Value, fetched_server, seconds, serial, server_name, wait_for};
 
 fn hand_over(cluster: &mut Cluster, node: usize) {
     let (id, leader) = (cluster.id(node), cluster.leader());

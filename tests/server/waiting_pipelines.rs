@@ -1,12 +1,12 @@
 //! A pipeline goes on after one of its commands has waited, whatever it has waited for. Valkey 9 before 9.1.2 would stop at a
 //! command whose end has arrived meanwhile. The tests run on Valkey 9.1 if that was fetched, unless `REDIS_SERVER` is set.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use cluster::{
-    encode, is_native, preferred_server, seconds, serial, wait_for, Cluster, Connection, Options, CALM,
-    PATIENCE,
+    CALM, Cluster, Connection, Options, PATIENCE, encode, is_native, preferred_server, seconds, serial,
+    wait_for,
 };
 
 fn start() -> Cluster {

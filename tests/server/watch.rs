@@ -2,8 +2,8 @@
 
 use crate::gateway::{forwarding, ready, setup};
 use cluster::{
-    millis, require, seconds, serial, wait_for, Cluster, Connection, Deployment, Options, Server, Setup,
-    Value, CALM, PATIENCE,
+    CALM, Cluster, Connection, Deployment, Options, PATIENCE, Server, Setup, Value, millis, require, seconds,
+    serial, wait_for,
 };
 use std::process::Command;
 

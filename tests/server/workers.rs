@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread::{scope, sleep};
 
 use cluster::{
-    millis, seconds, serial, wait_for, Cluster, Connection, Fault, Options, Value, CALM, PATIENCE,
+    CALM, Cluster, Connection, Fault, Options, PATIENCE, Value, millis, seconds, serial, wait_for,
 };
 
 const POP_SCRIPT: &str = "return redis.call('RPOP', KEYS[1])";

@@ -61,7 +61,7 @@ fn opens_whole_and_goes_on(version: &str, snapshot_index: u64) {
     );
     let (metas, members) = read_back(&log, Some(about)).expect("all that a node needs of its log");
     assert_eq!(metas.iter().count(), entries.len());
-    assert!(members.last().expect("members").1 .0.contains_key(&log.identity().node_id));
+    assert!(members.last().expect("members").1.0.contains_key(&log.identity().node_id));
 
     let last = entries.last().expect("entries");
     let next =

@@ -1,10 +1,10 @@
 //! What a starting node does with snapshots that it cannot use.
 
 use crate::support::snapshots::*;
-use crate::support::{fast_directory, Harness, HookedDisk};
+use crate::support::{Harness, HookedDisk, fast_directory};
 use redisraft_node::runtime::beside;
 use redisraft_storage::log::disk::SystemDisk;
-use redisraft_storage::snapshot::{survey, About, Depth, Store};
+use redisraft_storage::snapshot::{About, Depth, Store, survey};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

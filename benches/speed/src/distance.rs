@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use cluster::{millis, number_of, PATIENCE};
+use cluster::{PATIENCE, millis, number_of};
 
 use crate::load::{Load, Outcome};
-use crate::place::{with_delays, Delays, Place};
+use crate::place::{Delays, Place, with_delays};
 use crate::protocol::Protocol;
 use crate::systems::System;
 use crate::{honesty, modules, picture, print_table, quantile, relay, rows_of, zones};

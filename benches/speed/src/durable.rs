@@ -8,12 +8,12 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::Duration;
 
-use cluster::{millis, number_of, Cluster, Options, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, millis, number_of};
 
 use crate::load::{Load, Outcome};
 use crate::protocol::Protocol;
 use crate::systems::System;
-use crate::{modules, print_table, quantile, Module};
+use crate::{Module, modules, print_table, quantile};
 
 /// The closed loops: connections, commands under way on each, and the bytes of a value.
 const LOADS: [(&str, usize, usize, usize); 6] = [

@@ -6,9 +6,9 @@
 use std::time::Instant;
 
 use cluster::load::Load;
-use cluster::{number_of, wait_for, Cluster, Options, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, number_of, wait_for};
 
-use crate::{modules, print_table, quantile, rows_of, Module};
+use crate::{Module, modules, print_table, quantile, rows_of};
 
 /// The median and the worst time.
 fn cell(module: &Module, lease: bool) -> String {

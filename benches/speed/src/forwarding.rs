@@ -6,9 +6,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use cluster::{millis, number_of, Cluster, Connection, Options};
+use cluster::{Cluster, Connection, Options, millis, number_of};
 
-use crate::{modules, print_table, quantile, rows_of, Module};
+use crate::{Module, modules, print_table, quantile, rows_of};
 
 /// A label, whether clients ask a follower, the depth of the 50 pipelines, and the `SET`s of a round.
 const LOADS: [(&str, bool, u32, u64); 3] = [

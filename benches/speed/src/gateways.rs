@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::{
-    encode, free_port, millis, number_of, wait_for, Cluster, Connection, Options, Server, Setup, Value,
-    PATIENCE,
+    Cluster, Connection, Options, PATIENCE, Server, Setup, Value, encode, free_port, millis, number_of,
+    wait_for,
 };
 
-use crate::{modules, print_table, quantile, Module};
+use crate::{Module, modules, print_table, quantile};
 
 const GATEWAYS: usize = 10;
 /// Each load is a number of clients, and the total number of commands that they send in one round.

@@ -4,11 +4,11 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
-use cluster::{millis, Connection, PATIENCE};
+use cluster::{Connection, PATIENCE, millis};
 
 use crate::load::{Load, Outcome};
-use crate::place::{with_delays, Delays, Place};
-use crate::systems::{command, System};
+use crate::place::{Delays, Place, with_delays};
+use crate::systems::{System, command};
 
 /// The number of writes that were faster than their floor, and of reads that were faster than a round trip which they need.
 pub fn early_replies(outcome: &Outcome, delays: &Delays, reads_ask_peers: bool) -> usize {

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use cluster::{number_of, wait_for, Cluster, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Options, PATIENCE, Server, Setup, number_of, wait_for};
 
-use crate::{modules, picture, print_table, quantile, Module};
+use crate::{Module, modules, picture, print_table, quantile};
 
 /// How clients ask.
 #[derive(Clone, Copy)]

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{mpsc, Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use crate::system::{sleep_exactly, Call, HeldCalls};
+use crate::system::{Call, HeldCalls, sleep_exactly};
 
 /// How far apart the nodes are, and how slow their disks.
 #[derive(Clone, Copy, Default)]

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::{millis, seconds, wait_for, Server, PATIENCE};
+use cluster::{PATIENCE, Server, millis, seconds, wait_for};
 
-use crate::place::{with_delays, Delays, Place};
+use crate::place::{Delays, Place, with_delays};
 use crate::systems::{command, join, node};
-use crate::{modules, print_table, rows_of, Module};
+use crate::{Module, modules, print_table, rows_of};
 
 const MEGABYTES: usize = 256;
 const LONG: Place = Place::new(20.0, 1.0);

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use cluster::{free_port, peer_port, wait_for, Server, Setup, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, free_port, peer_port, wait_for};
 use tempfile::TempDir;
 
 use crate::place::Delays;

@@ -6,10 +6,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster::{millis, number_of, wait_for, Server, Setup, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, millis, number_of, wait_for};
 
 use crate::load::{Load, Outcome};
-use crate::place::{with_delays, Delays, Place};
+use crate::place::{Delays, Place, with_delays};
 use crate::protocol::Protocol;
 use crate::systems::{form, node_at};
 use crate::{honesty, modules, print_table, quantile, relay, rows_of};

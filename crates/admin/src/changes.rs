@@ -5,7 +5,7 @@ use bytes::Bytes;
 use redisraft_model::bridge::changes::{Change, ChangeKind, ChangesOutcome, Question, ShownCommand, Wanted};
 use redisraft_model::records::implicit_deletions::without_causes;
 use redisraft_model::replies::errors::{NO_CLUSTER, NO_LEADER};
-use redisraft_resp::{write_array_header, write_bulk, write_bulk_header, CommandWalk, Limits};
+use redisraft_resp::{CommandWalk, Limits, write_array_header, write_bulk, write_bulk_header};
 use redisraft_text::echo;
 
 const FORMS: &str = "RAFT.CHANGES takes [index] [COUNT n] [BLOCK ms] [HISTORY name], or HISTORY alone";
@@ -67,9 +67,15 @@ pub fn reply(outcome: &ChangesOutcome, mut send: impl FnMut(&[u8])) -> Result<()
             send(format!("${}\r\n{name}\r\n", name.len()).as_bytes());
             return Ok(());
         }
-        ChangesOutcome::OtherHistory(own) => format!("HISTORY this cluster has the history {own}, so it is another or a restored one: {START_OVER}"),
-        ChangesOutcome::Beyond { wanted, next } => format!("HISTORY the next index is {next}, so {wanted} is of another cluster or from before a restore: {START_OVER}"),
-        ChangesOutcome::Purged { wanted, first } => format!("PURGED {first} is the first index of this node's log, which lacks {wanted}: ask another node, or {START_OVER}"),
+        ChangesOutcome::OtherHistory(own) => format!(
+            "HISTORY this cluster has the history {own}, so it is another or a restored one: {START_OVER}"
+        ),
+        ChangesOutcome::Beyond { wanted, next } => format!(
+            "HISTORY the next index is {next}, so {wanted} is of another cluster or from before a restore: {START_OVER}"
+        ),
+        ChangesOutcome::Purged { wanted, first } => format!(
+            "PURGED {first} is the first index of this node's log, which lacks {wanted}: ask another node, or {START_OVER}"
+        ),
         ChangesOutcome::TapResponse(response) => {
             let mut header = Vec::new();
             write_bulk_header(&mut header, response.len());

@@ -242,18 +242,18 @@ mod tests {
     fn a_paused_source_is_complete_at_once_unless_a_last_write_is_missing() {
         let paused = || Master { is_paused: true, ..Master::default() };
         assert_eq!(complete_at_ms(paused(), None), Ok(0));
-        assert!(complete_at_ms(Master { last_writes: 1, ..paused() }, None)
-            .unwrap_err()
-            .contains("27 bytes"));
+        assert!(
+            complete_at_ms(Master { last_writes: 1, ..paused() }, None).unwrap_err().contains("27 bytes")
+        );
     }
 
     #[test]
     fn a_source_that_is_not_paused_must_be_quiet_to_the_end() {
         assert_eq!(complete_at_ms(Master::default(), None), Ok(QUIET_MS));
         for write_ms in [1000, QUIET_MS] {
-            assert!(complete_at_ms(Master::default(), Some(write_ms))
-                .unwrap_err()
-                .contains("still takes writes"));
+            assert!(
+                complete_at_ms(Master::default(), Some(write_ms)).unwrap_err().contains("still takes writes")
+            );
         }
     }
 

@@ -1,17 +1,16 @@
 //! Reads the arguments of `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use redisraft_frontend::dispatch::routing;
-use redisraft_introspection::status::names::{parse_id, Name};
+use redisraft_introspection::status::names::{Name, parse_id};
 use redisraft_model::bridge::{AdminRequest, RequestId, ToNode, ToRaft, ToRuntime};
-use redisraft_model::cluster::address::{without_password, AddressError, Addresses, HostPort};
+use redisraft_model::cluster::address::{AddressError, Addresses, HostPort, without_password};
 use redisraft_model::replies::errors::moved;
 use redisraft_model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use redisraft_model::status::Status;
 use redisraft_storage::limits::CLUSTER_ID_BYTES;
 use redisraft_text::echo;
 
-const TLS_ONLY: &str =
-    "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret only on its \
+const TLS_ONLY: &str = "ERR TLS only: this node has raft.tls-enabled yes, and gives the cluster's secret only on its \
                         tls-port, to a node that has raft.tls-enabled yes as well";
 
 #[derive(Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! The first half of `RAFT.CLUSTER RELOCATE`: its arguments, and the survey of the new addresses. The node decides what
 //! follows from that survey (`node/clones/relocation.rs`).
 
-use crate::membership::{no_address, take_last, Refusal};
+use crate::membership::{Refusal, no_address, take_last};
 use redisraft_model::cluster::address::{self, HostPort};
 use redisraft_model::cluster::location::{Location, Stage, Survey};
 use redisraft_model::status::Status;
-use redisraft_net::client::{try_port, Client, ErrorCode};
+use redisraft_net::client::{Client, ErrorCode, try_port};
 use redisraft_resp::Reply;
 use std::time::{Duration, Instant};
 
@@ -67,9 +67,9 @@ impl Relocate {
 /// Fails if this node needs no relocation. The check comes before any password is sent to other nodes.
 pub fn check_is_needed(status: &Status) -> Result<(), &'static str> {
     match Location::of(status).ok_or(NO_MEMBER)?.stage {
-        Stage::HasLeader => {
-            Err("this node has a leader, and needs no relocation. If another member hears no leader, run the command there")
-        }
+        Stage::HasLeader => Err(
+            "this node has a leader, and needs no relocation. If another member hears no leader, run the command there",
+        ),
         Stage::Starting | Stage::Cloned | Stage::Leaderless => Ok(()),
     }
 }

@@ -270,7 +270,7 @@ impl Seeds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bootstrap::{next_step, Answers};
+    use crate::bootstrap::{Answers, next_step};
 
     fn settings(bootstrap: u64) -> Settings {
         Settings { seeds: "a:1,b:1,c:1".into(), bootstrap, ..Settings::default() }

@@ -13,7 +13,7 @@
 //!   the successor leads all the same. `FORCE` and the save options are passed on.
 //! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
 
-use redisraft_model::bridge::{Answer, RequestId, LEADS_ON};
+use redisraft_model::bridge::{Answer, LEADS_ON, RequestId};
 
 /// From the hand-over to the shutdown: time to follow, and to send waiting clients away.
 pub const LINGER_US: u64 = 50_000;

@@ -1,13 +1,13 @@
 //! Reads a backup directory, and finds the dump and the entries that rebuild a moment (K3).
 
-use crate::clock::{utc, Run, Second, Span, Tick};
+use crate::clock::{Run, Second, Span, Tick, utc};
 use crate::entries::Reader;
 use crate::error::BackupError;
 use crate::folder::{Backup, Folder};
 use crate::log_file::LogFile;
 use crate::names::{self, Name};
-use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft_storage::log::Entry;
+use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft_storage::snapshot::Label;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -86,8 +86,8 @@ impl Catalog {
     /// The ids of the clusters that have backups in `directory`.
     pub fn clusters(directory: &Path) -> Result<BTreeSet<String>, BackupError> {
         let labelled = |name: &String| {
-            let path = Some(directory.join(name))
-                .filter(|_| matches!(Name::parse(name), Some(Name::Dump { .. })))?;
+            let path =
+                matches!(Name::parse(name), Some(Name::Dump { .. })).then_some(directory.join(name))?;
             Some(Label::peek(&SystemDisk.open(&path, Mode::Read).ok()?, &path).ok()??.0.cluster_id)
         };
         let names = SystemDisk.list(directory).map_err(BackupError::io("list", directory))?;

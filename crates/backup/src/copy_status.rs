@@ -3,7 +3,7 @@
 //! The file has one line: the time of the last complete copy, the time by which the next copy is due, and optionally an
 //! error. The node checks the deadline itself, because a job that hangs or was killed reports nothing.
 
-use crate::clock::{utc, Second};
+use crate::clock::{Second, utc};
 use redisraft_model::status::backups::CopyJobStatus;
 use std::fs::File;
 use std::io::{self, Read};

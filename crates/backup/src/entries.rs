@@ -60,9 +60,9 @@ impl Summary {
         if record.index > MAX_NUMBER || !ticks.iter().all(|tick| is_up_to(tick, record.index)) {
             return None;
         }
-        let pairs = ticks.chunks_exact(2);
-        let last = pairs.remainder().first().copied();
-        let clock = Clock { last, runs: pairs.map(|pair| Run { from: pair[0], to: pair[1] }).collect() };
+        let (pairs, rest) = ticks.as_chunks();
+        let runs = pairs.iter().map(|&[from, to]| Run { from, to }).collect();
+        let clock = Clock { last: rest.first().copied(), runs };
         Some(Summary { last: record.index, term: record.term, crc: u32::from_le_bytes(*crc), clock })
     }
 }
@@ -78,12 +78,12 @@ fn is_up_to(tick: &Tick, last: u64) -> bool {
 }
 
 fn decode_ticks(bytes: &[u8]) -> Vec<Tick> {
-    let decode = |bytes: &[u8]| Tick {
+    let decode = |bytes: &[u8; TICK_BYTES]| Tick {
         index: LittleEndian::read_u64(bytes),
         term: LittleEndian::read_u64(&bytes[8..]),
         second: LittleEndian::read_i64(&bytes[16..]),
     };
-    bytes.chunks_exact(TICK_BYTES).map(decode).collect()
+    bytes.as_chunks().0.iter().map(decode).collect()
 }
 
 fn header(salt: u32, kind: u8, [index, term, length]: [u64; 3], payload_crc: u32) -> [u8; HEADER_BYTES] {
@@ -170,7 +170,7 @@ impl Reader {
         };
         let cluster_id = String::from_utf8_lossy(&record.payload[..end]).into_owned();
         let rest = &record.payload[end + 1..];
-        let form = match rest.chunks_exact(TICK_BYTES).remainder().first() {
+        let form = match rest.as_chunks::<TICK_BYTES>().1.first() {
             None | Some(0) => Form::Growing,
             Some(1) => Form::Whole,
             Some(_) => Form::Merged,

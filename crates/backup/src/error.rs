@@ -31,7 +31,9 @@ pub enum BackupError {
     #[error("{0}")]
     Gap(Gap),
     /// The folder can be restored up to entry `last`, but `sign` suggests that it has had more.
-    #[error("{sign}, so the copy may have been interrupted, and may lack the writes after entry {last}; add the files of the same folder of another node or copy")]
+    #[error(
+        "{sign}, so the copy may have been interrupted, and may lack the writes after entry {last}; add the files of the same folder of another node or copy"
+    )]
     Interrupted { sign: String, last: u64 },
     /// `common` is the entry before `index`, if that can be restored.
     #[error("{} and {} disagree about entry {index}, so they are of two clusters with one id, such as a cluster and its copy; use the backups of only one of them", .files[0].display(), .files[1].display())]

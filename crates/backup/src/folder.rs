@@ -4,7 +4,7 @@ use crate::clock::{Second, Span, Tick};
 use crate::entries::{Form, Summary};
 use crate::error::BackupError;
 use crate::log_file::LogFile;
-use crate::names::{cluster_of, EndNote, Name, RetentionNote, DAMAGED};
+use crate::names::{DAMAGED, EndNote, Name, RetentionNote, cluster_of};
 use crate::points::read_note;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};
 use redisraft_storage::log::disk::{Disk, FileHandle, Mode};
@@ -224,11 +224,7 @@ impl Folder {
         // The next refresh looks at it again.
         self.unusable.remove(&path);
         self.seen.remove(name_of(&path));
-        if error.is_missing() {
-            Ok(())
-        } else {
-            Err(error)
-        }
+        if error.is_missing() { Ok(()) } else { Err(error) }
     }
 
     /// Tells every reader of the folder, now and after a restart, that a file is damaged. The note has the reason.

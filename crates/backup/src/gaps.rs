@@ -10,7 +10,7 @@
 //! A folder that ends with a gap and a dump looks like an interrupted copy. So does that of an idle node which has
 //! caught up from a snapshot. Such a node notes that the gap is its own.
 
-use crate::clock::{utc, Second};
+use crate::clock::{Second, utc};
 use crate::entries::Form;
 use crate::error::BackupError;
 use crate::folder::{Folder, Reach};

@@ -47,7 +47,7 @@ mod worker;
 mod writer;
 
 pub use catalog::{Catalog, Entries, Moment, Past};
-pub use clock::{utc, Second, Span};
+pub use clock::{Second, Span, utc};
 pub use directory::{Directory, Mount};
 pub use error::BackupError;
 pub use folder::{Backup, Folder, Reach};

@@ -10,7 +10,7 @@ use crate::entries::Form;
 use crate::error::BackupError;
 use crate::folder::Folder;
 use crate::log_file::LogFile;
-use crate::writer::{Between, NewFile, Writer, FILE_BYTES};
+use crate::writer::{Between, FILE_BYTES, NewFile, Writer};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use crate::clock::Second;
 use crate::entries::MAX_NUMBER;
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use jiff::Timestamp;
 use redisraft_model::records::restore_point::PointName;
 use std::path::Path;
 

@@ -5,7 +5,7 @@
 //! with a shorter one in its file thus warns first. `CONFIG SET` replaces the node's own note, but a shorter value does
 //! so only after [`GRACE`], as it may be a slip. `schedule.rs` decides which backups have expired.
 
-use crate::clock::{utc, Second};
+use crate::clock::{Second, utc};
 use crate::error::BackupError;
 use crate::folder::note_of;
 use crate::names::{Name, RetentionNote};

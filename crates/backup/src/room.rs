@@ -90,7 +90,7 @@ impl Room {
         let is_refused = std::mem::take(&mut self.is_refused[need as usize]);
         let bytes = match need {
             Need::Entries if self.is_dump_tight && writer.unwritten > 0 => {
-                return Err(no_room(&writer.folder, space()))
+                return Err(no_room(&writer.folder, space()));
             }
             Need::Entries => bytes + writer.unwritten,
             Need::Dump => {

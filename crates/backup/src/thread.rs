@@ -7,13 +7,13 @@ use crate::worker::{BackupWorker, Source};
 use crate::writer::Dump;
 use redisraft_model::bridge::backups::{BackupRequest, Report, View};
 use redisraft_model::bridge::{Bridge, ToRuntime};
-use redisraft_storage::log::disk::{Disk, SystemDisk};
 use redisraft_storage::log::Entry;
+use redisraft_storage::log::disk::{Disk, SystemDisk};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::mpsc::{channel, Sender};
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 /// The node in this process.

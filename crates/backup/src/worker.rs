@@ -8,16 +8,16 @@
 //!
 //! * K6 Nothing is added to or removed from a folder that has other entries than this node's log.
 
-use crate::clock::{utc, Second};
+use crate::clock::{Second, utc};
 use crate::directory::{Directory, Mount};
 use crate::entries::HEADER_BYTES;
 use crate::error::BackupError;
 use crate::folder::{Folder, Reach};
 use crate::gaps::Gap;
 use crate::merge::Merger;
-use crate::retention::{remove_leftovers, Retention};
+use crate::retention::{Retention, remove_leftovers};
 use crate::room::{Need, Room, Space};
-use crate::schedule::{self, timeout_for_entries, Schedule, Turn};
+use crate::schedule::{self, Schedule, Turn, timeout_for_entries};
 use crate::scrub::Scrub;
 use crate::writer::{Dump, Writer};
 use redisraft_model::bridge::backups::{Place, Report, View};
@@ -320,7 +320,7 @@ impl State {
         let written = self.write_entries(source, writer, end, commit);
         let end = match writer.complete().and(writer.folder.refresh()).and(written) {
             Err(BackupError::NoRoom { .. }) if self.room.needs_new_dump && self.skip(&writer.folder) => {
-                return self.append(source, writer)
+                return self.append(source, writer);
             }
             result => result?,
         };
@@ -386,7 +386,7 @@ impl State {
     }
 
     /// A function that measures the directory's disk.
-    fn space(&self) -> impl Fn() -> Space {
+    fn space(&self) -> impl Fn() -> Space + use<> {
         let directory = self.directory.clone().expect("a writer has its directory");
         let reserves = (self.view.reserve_bytes, self.view.append_reserve_bytes);
         move || {

@@ -1,7 +1,7 @@
 //! Adds dumps and entries to the folder of one history, and removes them.
 
 use crate::clock::{Second, Tick};
-use crate::entries::{entry_header, Form, Head, Summary};
+use crate::entries::{Form, Head, Summary, entry_header};
 use crate::error::BackupError;
 use crate::folder::{Backup, Folder, Reach};
 use crate::log_file::LogFile;
@@ -9,9 +9,9 @@ use crate::names::{self, Name};
 use crate::room::on_disk;
 use redisraft_model::bridge::replicas::Base;
 use redisraft_model::shared_config;
-use redisraft_storage::log::disk::{parent_of, Disk, FileHandle, Mode};
 use redisraft_storage::log::Entry;
-use redisraft_storage::snapshot::{config_field, copy_with_config, Id, Label, Removal, STEP_PAUSE};
+use redisraft_storage::log::disk::{Disk, FileHandle, Mode, parent_of};
+use redisraft_storage::snapshot::{Id, Label, Removal, STEP_PAUSE, config_field, copy_with_config};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 use crate::options;
 use crate::staged_settings::Mask;
 use redisraft_model::cluster::address;
-use redisraft_model::settings::{before_comment, Kind, Setting, Settings, Unit, Value, COMMENT};
+use redisraft_model::settings::{COMMENT, Kind, Setting, Settings, Unit, Value, before_comment};
 use redisraft_text::shortened;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -313,12 +313,14 @@ mod tests {
     #[test]
     fn a_refusal_names_the_line_that_counts() {
         let file = lines("raft.trace 1\nraft.trace on\nraft.log-fsync yes # always");
-        assert!(refused(&file)
-            .unwrap()
-            .starts_with("0:3: log-fsync: 'yes # always' is not allowed (a comment"));
-        assert!(check_names(&lines("\u{feff}raft.addr a:1"))
-            .unwrap_err()
-            .contains("0:1: the server takes the byte"));
+        assert!(
+            refused(&file).unwrap().starts_with("0:3: log-fsync: 'yes # always' is not allowed (a comment")
+        );
+        assert!(
+            check_names(&lines("\u{feff}raft.addr a:1"))
+                .unwrap_err()
+                .contains("0:1: the server takes the byte")
+        );
     }
 
     #[test]

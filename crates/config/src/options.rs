@@ -1,7 +1,7 @@
 //! The arguments of `loadmodule`: `key=value`, `raft-key=value`, `key value`, `--raft.key value`, in any case.
 
 use redisraft_model::cluster::address::without_password;
-use redisraft_model::settings::{Kind, Setting, SettingsError, Syntax, Value, COMMENT, FOREIGN, SETTINGS};
+use redisraft_model::settings::{COMMENT, FOREIGN, Kind, SETTINGS, Setting, SettingsError, Syntax, Value};
 use redisraft_text::shortened;
 use std::fmt;
 
@@ -85,7 +85,7 @@ impl Arguments {
                     text(arguments, position - 1)?
                 }
                 None => {
-                    return Err(OptionError::NoValue { name: setting.name, expected: setting.expected() })
+                    return Err(OptionError::NoValue { name: setting.name, expected: setting.expected() });
                 }
             };
             let parse = |text: &str| setting.parse(text).map_err(OptionError::Invalid);
@@ -109,11 +109,7 @@ impl fmt::Debug for Arguments {
     /// Without the values of hidden settings.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |setting: &Setting, value: &Value| {
-            if setting.hidden {
-                "(hidden)".to_owned()
-            } else {
-                value.to_string()
-            }
+            if setting.hidden { "(hidden)".to_owned() } else { value.to_string() }
         };
         f.debug_map()
             .entries(self.iter().map(|(setting, value)| (setting.name, shown(setting, value))))
@@ -314,9 +310,11 @@ mod tests {
         ] {
             assert_eq!(parse(line).unwrap_err(), message);
         }
-        assert!(parse("bogus=1")
-            .unwrap_err()
-            .starts_with("unknown module argument 'bogus': allowed are id, addr,"));
+        assert!(
+            parse("bogus=1")
+                .unwrap_err()
+                .starts_with("unknown module argument 'bogus': allowed are id, addr,")
+        );
         assert!(parse("addr=localhost").unwrap_err().contains("must be host:port"));
     }
 

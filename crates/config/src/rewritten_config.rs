@@ -6,9 +6,9 @@
 //!
 //! After the correction the files give the running values, and the main file repeats nothing of an included one.
 
-use crate::config_lines::{words, Line};
+use crate::config_lines::{Line, words};
 use redisraft_model::cluster::address;
-use redisraft_model::settings::{Kind, Setting, Settings, Unit, Value, SETTINGS};
+use redisraft_model::settings::{Kind, SETTINGS, Setting, Settings, Unit, Value};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;

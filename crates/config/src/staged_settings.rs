@@ -99,11 +99,7 @@ impl Store {
 
     pub fn shown(&self, setting: &Setting) -> Value {
         let value = setting.shown(&self.staged);
-        if setting.hidden {
-            self.mask.of(&value)
-        } else {
-            value
-        }
+        if setting.hidden { self.mask.of(&value) } else { value }
     }
 
     /// Publishes the staged settings if they are valid. Returns the hook to call if they have changed.

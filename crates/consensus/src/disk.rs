@@ -97,10 +97,10 @@ impl Durability {
     /// Sends the held messages whose write is durable. Those of a term before `term` are dropped.
     pub fn release(&mut self, term: Term, outputs: &mut Vec<Output>) {
         while self.held.front().is_some_and(|(write, ..)| *write <= self.persisted) {
-            if let Some((_, to, message)) = self.held.pop_front() {
-                if message.term == term {
-                    outputs.push(Output::Send { to, message });
-                }
+            if let Some((_, to, message)) = self.held.pop_front()
+                && message.term == term
+            {
+                outputs.push(Output::Send { to, message });
             }
         }
     }

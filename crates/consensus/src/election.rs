@@ -216,7 +216,7 @@ impl Raft {
     }
 }
 
-fn other_voters(core: &Core) -> impl Iterator<Item = NodeId> {
+fn other_voters(core: &Core) -> impl Iterator<Item = NodeId> + use<> {
     let id = core.id();
     let voters: Vec<NodeId> = core.membership().voters.iter().copied().filter(|voter| *voter != id).collect();
     voters.into_iter()

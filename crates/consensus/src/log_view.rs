@@ -102,11 +102,7 @@ impl LogView {
             }
             index = run.first - 1;
         }
-        if index == self.base.index && self.base.term <= term {
-            self.base
-        } else {
-            Position::default()
-        }
+        if index == self.base.index && self.base.term <= term { self.base } else { Position::default() }
     }
 
     /// Appends one entry; true when the membership in force changed.

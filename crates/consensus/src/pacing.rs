@@ -21,11 +21,7 @@ pub struct Pacing {
 impl Pacing {
     /// How many requests may be under way.
     pub fn window(self) -> usize {
-        if self.trip_us.is_some_and(|trip_us| trip_us >= NEAR_US) {
-            MAX_WINDOW
-        } else {
-            1
-        }
+        if self.trip_us.is_some_and(|trip_us| trip_us >= NEAR_US) { MAX_WINDOW } else { 1 }
     }
 
     /// The least time between two requests that are under way together.

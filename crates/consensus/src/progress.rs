@@ -197,10 +197,10 @@ impl Progress {
     /// Switches to `Replicate`, as the logs agree before `next`. A probe that is still in flight is not sent twice.
     fn send_ahead(&mut self) {
         let probed = core::mem::replace(&mut self.mode, Mode::Replicate);
-        if let Mode::Probe { sent: Some(message) } = probed {
-            if message.last > self.matched {
-                self.add_inflight(message);
-            }
+        if let Mode::Probe { sent: Some(message) } = probed
+            && message.last > self.matched
+        {
+            self.add_inflight(message);
         }
     }
 

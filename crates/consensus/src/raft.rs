@@ -496,10 +496,10 @@ impl Raft {
 
     /// Follows `leader`, or waits for one, in `term`. The pending work of the former role is abandoned.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>, outputs: &mut Vec<Output>) {
-        if let State::Leader(former) = &mut self.state {
-            if let Some(id) = former.reads.take_all() {
-                outputs.push(Output::ReadFailed { id });
-            }
+        if let State::Leader(former) = &mut self.state
+            && let Some(id) = former.reads.take_all()
+        {
+            outputs.push(Output::ReadFailed { id });
         }
         if term > self.core.term {
             self.core.adopt_term(term);

@@ -10,7 +10,7 @@
 //! after 2 ms without an answer. Entries always go to all nodes at once, so that the fastest disks decide.
 
 use crate::message::{Index, NodeId};
-use crate::pacing::{Pacing, MAX_WINDOW};
+use crate::pacing::{MAX_WINDOW, Pacing};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 

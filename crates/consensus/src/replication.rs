@@ -5,7 +5,7 @@ use crate::leader::Leader;
 use crate::lease::Stamp;
 use crate::limits::MAX_ENTRIES_PER_MESSAGE;
 use crate::message::{Body, EntryMeta, Index, NodeId, Position};
-use crate::progress::{Mode, Progress, CAUGHT_UP_BYTES};
+use crate::progress::{CAUGHT_UP_BYTES, Mode, Progress};
 use crate::quorum::majority;
 use crate::raft::{Core, Raft, State};
 use alloc::vec::Vec;

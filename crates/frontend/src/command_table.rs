@@ -7,7 +7,7 @@
 
 use crate::clients::workers::takes_job;
 use crate::command_names::CommandNames;
-use crate::gate::{exemptions, Shows};
+use crate::gate::{Shows, exemptions};
 use crate::replay::field_expiry::lets_fields_expire;
 use crate::replay::modules::{Care, Fed};
 use crate::replay::results;
@@ -299,11 +299,7 @@ impl CommandTable {
             Ok(exact) => argc == exact,
             Err(_) => argc as u64 >= entry.arity.unsigned_abs(),
         };
-        if enough {
-            entry.known
-        } else {
-            Known::UNKNOWN
-        }
+        if enough { entry.known } else { Known::UNKNOWN }
     }
 
     pub fn has(&self, name: &str) -> bool {
@@ -579,20 +575,38 @@ mod tests {
         let table = table();
         let blocking_write = Class::Blocking { write: true };
         for (class, lines) in [
-            (Class::Read, "get k;MGET a b;keys *;scan 0;dbsize;randomkey;ttl k;object encoding k;memory usage k"),
-            (Class::Read, "eval_ro s 0;evalsha_ro s 0;fcall_ro f 0;sort_ro k;xinfo stream k;touch k;dump k;lcs a b"),
-            (Class::Write, "set k v;SeT k v;eval s 0;evalsha s 0;fcall f 0;pfcount k;sort k;swapdb 0 1;flushall"),
+            (
+                Class::Read,
+                "get k;MGET a b;keys *;scan 0;dbsize;randomkey;ttl k;object encoding k;memory usage k",
+            ),
+            (
+                Class::Read,
+                "eval_ro s 0;evalsha_ro s 0;fcall_ro f 0;sort_ro k;xinfo stream k;touch k;dump k;lcs a b",
+            ),
+            (
+                Class::Write,
+                "set k v;SeT k v;eval s 0;evalsha s 0;fcall f 0;pfcount k;sort k;swapdb 0 1;flushall",
+            ),
             (Class::Write, "move k 1;migrate h 1 k 0 1;function load c;function delete l;function flush"),
-            (Class::Write, "xgroup create k g 0;getex k;spop k;restore k 0 v;georadius k 1 1 1 m;pfdebug a k"),
+            (
+                Class::Write,
+                "xgroup create k g 0;getex k;spop k;restore k 0 v;georadius k 1 1 1 m;pfdebug a k",
+            ),
             (blocking_write, "blpop k 0;brpoplpush a b 0;blmove a b left right 0;bzmpop 0 1 k min"),
             (blocking_write, "xreadgroup group g c streams k >"),
             (Class::Blocking { write: false }, "xread streams k 0"),
-            (Class::Local, "ping;echo x;select 1;hello;auth p;client id;config get *;acl list;info;command;command count"),
+            (
+                Class::Local,
+                "ping;echo x;select 1;hello;auth p;client id;config get *;acl list;info;command;command count",
+            ),
             (Class::Publish, "publish c m;spublish c m"),
             (Class::Local, "subscribe c;pubsub numpat;monitor;reset;quit;time;role;lolwut"),
             (Class::Read, "function list;function dump"),
             (Class::Local, "function stats;script load s;script flush;slowlog get"),
-            (Class::Local, "exec;discard;unwatch;memory stats;save;bgsave;lastsave;latency latest;module list"),
+            (
+                Class::Local,
+                "exec;discard;unwatch;memory stats;save;bgsave;lastsave;latency latest;module list",
+            ),
             (Class::Transaction, "multi;watch k"),
             (Class::Replication, "replicaof no one;slaveof h 1;psync ? -1;sync;failover"),
             (Class::ReplConf, "replconf capa psync2"),
@@ -601,8 +615,14 @@ mod tests {
             (Class::Debug, "debug sleep 0"),
             (Class::Wait, "wait 1 0"),
             (Class::Shutdown, "shutdown;shutdown nosave"),
-            (Class::Unknown, "nonsense;get;get a b;set k;cluster nonsense;cluster;config;object;debug;wait 1;multi x"),
-            (Class::Unknown, "object nonsense k;object encoding;function;xgroup nonsense k;client|id;raft;cluster|slots"),
+            (
+                Class::Unknown,
+                "nonsense;get;get a b;set k;cluster nonsense;cluster;config;object;debug;wait 1;multi x",
+            ),
+            (
+                Class::Unknown,
+                "object nonsense k;object encoding;function;xgroup nonsense k;client|id;raft;cluster|slots",
+            ),
         ] {
             for line in lines.split(';') {
                 assert_eq!(classify(&table, line), class, "{line}");

@@ -102,8 +102,7 @@ pub enum Step {
     Fails,
 }
 
-pub const WANDERS: &str =
-    "this scan keeps moving between servers, and would never end: start it again, and send all its \
+pub const WANDERS: &str = "this scan keeps moving between servers, and would never end: start it again, and send all its \
      pages to one node";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

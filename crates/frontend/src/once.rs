@@ -120,9 +120,13 @@ impl OnceRequest {
         if sequence < asked {
             Ok(None)
         } else if sequence > asked {
-            Err(format!("FORGOTTEN sequence {asked} may have been executed before: this client has reached {sequence}, and its last {WINDOW} are kept"))
+            Err(format!(
+                "FORGOTTEN sequence {asked} may have been executed before: this client has reached {sequence}, and its last {WINDOW} are kept"
+            ))
         } else if fingerprint != self.fingerprint {
-            Err(format!("ERR this client has used sequence {asked} for another command or protocol version: take a new sequence"))
+            Err(format!(
+                "ERR this client has used sequence {asked} for another command or protocol version: take a new sequence"
+            ))
         } else if redisraft_resp::ReplyEnd::default().find(reply).ok().flatten() != Some(reply.len()) {
             Err(DAMAGED.into())
         } else {

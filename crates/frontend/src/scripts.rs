@@ -4,8 +4,7 @@
 use crate::once;
 
 /// `redis.set_repl` keeps a script's writes out of the replication stream, from which the log is built.
-pub const HIDES_WRITES: &str =
-    "ERR not supported: redis.set_repl would keep what a script writes out of the log; take it out of the script";
+pub const HIDES_WRITES: &str = "ERR not supported: redis.set_repl would keep what a script writes out of the log; take it out of the script";
 
 /// Whether the command carries a script that mentions `set_repl`. `EVALSHA` and `FCALL` need no check, because their
 /// scripts were checked when loaded. `word` returns a word of the command by its position.
@@ -47,8 +46,7 @@ fn names_set_repl(script: &[u8]) -> bool {
 /// The debugger works only for scripts that run natively. Inside the module a script would run to its end, and keep
 /// changes that the debugger should have discarded. `redis-cli --ldb` ignores this refusal and sends its script, which
 /// gets the same error.
-pub const NO_DEBUGGER: &str =
-    "ERR not supported: SCRIPT DEBUG; debug on a plain server. This connection runs no script until SCRIPT DEBUG NO";
+pub const NO_DEBUGGER: &str = "ERR not supported: SCRIPT DEBUG; debug on a plain server. This connection runs no script until SCRIPT DEBUG NO";
 
 /// Whether the command is `SCRIPT DEBUG YES|SYNC ..`. The server compares the mode only up to a zero byte, and Valkey 9.1
 /// takes the name of an engine after it.

@@ -3,7 +3,7 @@
 use redisraft_consensus::NodeId;
 use redisraft_model::bridge::ToLinks;
 use redisraft_net::{BatchOutcome, Endorsement, Forward, MEMBER_CONNECTIONS};
-use redisraft_resp::{parse_reply, Reply};
+use redisraft_resp::{Reply, parse_reply};
 use std::ops::Range;
 
 /// The connection to the near member. Its reports are for the [`crate::Endorser`].

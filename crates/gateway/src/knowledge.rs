@@ -11,7 +11,7 @@ use redisraft_model::records::notifications::Classes;
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::server::server_description::ServerDescription;
 use redisraft_model::settings::check_cluster_name;
-use redisraft_model::shared_config::{ToServer, SWITCH};
+use redisraft_model::shared_config::{SWITCH, ToServer};
 use redisraft_model::status::{GatewayStatus, State, Status};
 use redisraft_model::tap::{
     self, Heard, Interest, Leader, Listens, Outline, Question, SecretUpdate, TapResponse,
@@ -92,11 +92,7 @@ impl Knowledge {
 
     /// Returns `interest`, or an empty interest if the member reports no writes.
     pub fn served(&self, interest: Interest) -> Interest {
-        if self.hears_no_writes {
-            Interest::default()
-        } else {
-            interest
-        }
+        if self.hears_no_writes { Interest::default() } else { interest }
     }
 
     pub fn has_cluster(&self) -> bool {

@@ -48,8 +48,8 @@ mod setting;
 mod tests;
 
 pub use endorser::Endorser;
-pub use endorsing::{Endorsing, ENDORSING_CONNECTION};
+pub use endorsing::{ENDORSING_CONNECTION, Endorsing};
 pub use events::{Answer, Call, Effect, Event, Line, View};
 pub use machine::Machine;
-pub use probe::{ProbeFailure, PROBE_CONNECTION};
+pub use probe::{PROBE_CONNECTION, ProbeFailure};
 pub use runtime::{Gateway, Wants};

@@ -29,7 +29,7 @@ use redisraft_model::bridge::{ToLinks, ToMain};
 use redisraft_model::cluster::address;
 use redisraft_model::shared_config::ToServer;
 use redisraft_model::status::GatewayStatus;
-use redisraft_model::tap::{Interest, Outline, Question, SecretUpdate, MAX_WAIT_US};
+use redisraft_model::tap::{Interest, MAX_WAIT_US, Outline, Question, SecretUpdate};
 use redisraft_net::client::{CallError, Cause};
 use redisraft_resp::Reply;
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use crate::events::{Effect, View};
 use redisraft_model::bridge::ToLinks;
 use redisraft_model::tap::Leader;
 use redisraft_net::client::ErrorCode;
-use redisraft_net::{BatchOutcome, Forward, DECLINED};
+use redisraft_net::{BatchOutcome, DECLINED, Forward};
 
 /// The connection of probes. The main thread numbers its connections from 1.
 pub const PROBE_CONNECTION: u64 = u64::MAX;

@@ -8,7 +8,7 @@ use redisraft_model::shared_config::FromServer;
 use redisraft_model::tap::{self, Interest, Listens, SetClasses};
 use redisraft_model::time::clock;
 use redisraft_net::client::{CallError, Client, Connection, Transport};
-use redisraft_net::{last_addresses, Forwarded};
+use redisraft_net::{Forwarded, last_addresses};
 use redisraft_resp::Reply;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};

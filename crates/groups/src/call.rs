@@ -116,8 +116,7 @@ mod tests {
     #[test]
     fn the_texts_of_release_0_3_are_recognized() {
         let suspended = "TRYAGAIN group a was restored, and waits for RAFT.GROUP RESUME";
-        let outside =
-            "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
+        let outside = "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
         assert_eq!(
             [suspended, outside, REMOVED].map(|reply| error_of(reply).cause),
             [Cause::Suspended, Cause::NoCluster, Cause::Reply(ErrorCode::Other)]

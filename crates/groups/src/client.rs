@@ -1,13 +1,13 @@
 //! Calls the leader of a group, which may be this node's own server. Blocking.
 
-use crate::call::{bulks, error_of, text, CallResult, To, Words};
-use crate::step::{slices, Step, Word};
+use crate::call::{CallResult, To, Words, bulks, error_of, text};
+use crate::step::{Step, Word, slices};
 use crate::steps::recipient;
 use crate::workers::GroupWorkers;
 use redisraft_frontend::slots::Map;
 use redisraft_net::client::{
-    explain_login, moved_to, CallError, Cause, Client, ErrorCode, LeaderClient, Login, Retryability, Route,
-    Timeouts, Transport,
+    CallError, Cause, Client, ErrorCode, LeaderClient, Login, Retryability, Route, Timeouts, Transport,
+    explain_login, moved_to,
 };
 use std::sync::Arc;
 use std::time::Duration;

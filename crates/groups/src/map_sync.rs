@@ -2,7 +2,7 @@
 //!
 //! While slots are fenced for that group, the exchange also asks what has become of the attempt.
 
-use crate::call::{bulks, first, parse, Action, CallResult, Machine, To, Words};
+use crate::call::{Action, CallResult, Machine, To, Words, bulks, first, parse};
 use crate::step::Step;
 use redisraft_net::client::CallError;
 

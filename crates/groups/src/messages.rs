@@ -14,7 +14,7 @@ use bytes::Bytes;
 use redisraft_frontend::slots::Map;
 use redisraft_model::bridge::group_messages::GAP_CHANNEL;
 use redisraft_model::effects::touched::is_message;
-use redisraft_net::client::{retry, CallError, Executed, RetryPolicy, SystemClock};
+use redisraft_net::client::{CallError, Executed, RetryPolicy, SystemClock, retry};
 use redisraft_resp::effects;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};

@@ -3,7 +3,7 @@
 
 use crate::metadata::GroupMetadata;
 use redisraft_frontend::keyspace::Commands;
-use redisraft_model::shared_config::{Edit, Scope, SETTINGS, SWITCH};
+use redisraft_model::shared_config::{Edit, SETTINGS, SWITCH, Scope};
 use std::collections::BTreeMap;
 
 const EVENTS: &str = "notify-keyspace-events";

@@ -4,7 +4,7 @@
 
 use crate::call::{malformed, parse, text};
 use crate::points::PointStep;
-use redisraft_frontend::slots::{check_name, Ending, Slots};
+use redisraft_frontend::slots::{Ending, Slots, check_name};
 use redisraft_net::client::CallError;
 use std::borrow::Cow;
 

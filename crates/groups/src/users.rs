@@ -1,14 +1,14 @@
 //! The calls of `RAFT.USERS` at another group (`frontend/shared_config/gossip.rs`). Each blocks a thread of its own.
 
-use redisraft_frontend::shared_config::gossip::{Callee, Pulled, UsersCall, NEW, OFF, SAME};
+use redisraft_frontend::shared_config::gossip::{Callee, NEW, OFF, Pulled, SAME, UsersCall};
 use redisraft_model::bridge::{Answer, Bridge, RequestId};
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::UsersAndSettings;
-use redisraft_net::client::{retry, CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock};
+use redisraft_net::client::{CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock, retry};
 use redisraft_resp::Reply;
 use redisraft_storage::limits::MAX_SHARED_BYTES;
-use std::sync::mpsc::{channel, Receiver};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(100);

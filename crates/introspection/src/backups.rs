@@ -2,8 +2,8 @@
 
 use crate::status::table::duration;
 use redisraft_model::replies::tree::Tree;
-use redisraft_model::status::backups::{none_here, BackupMetadata, CopyJobStatus, Listed, Listing};
 use redisraft_model::status::Status;
+use redisraft_model::status::backups::{BackupMetadata, CopyJobStatus, Listed, Listing, none_here};
 
 /// A restore point is taken each minute, so at this age some attempts have failed.
 const LATE_POINT_SECS: u64 = 180;
@@ -19,8 +19,7 @@ pub fn list(status: &Status, is_on: bool) -> Tree {
         }
         None => Tree::Error(format!("ERR {}", metadata.failure)),
         Some(listing) => {
-            let failure =
-                Some(format!("failing {}", metadata.failure)).filter(|_| !metadata.failure.is_empty());
+            let failure = (!metadata.failure.is_empty()).then(|| format!("failing {}", metadata.failure));
             let line = |text: String| Tree::Status(text.replace(char::is_control, " "));
             Tree::Array(lines(listing).chain(failure).chain(copy_line(&metadata.copy)).map(line).collect())
         }

@@ -2,12 +2,12 @@
 //!
 //! To cluster clients each group is one shard. A cluster without a map owns all slots.
 
-use crate::{error, help, unknown_subcommand, with_leader, wrong_arguments, Answer};
+use crate::{Answer, error, help, unknown_subcommand, with_leader, wrong_arguments};
 use redisraft_frontend::slots::{self, Group, Map, Node, Slots};
 use redisraft_model::cluster::address::HostPort;
 use redisraft_model::cluster::topology::{endpoint, node_name, offset, shard_name, with_dataset};
-use redisraft_model::replies::errors::{LOADING, NOT_SUPPORTED, NO_CLUSTER, WITNESS};
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::errors::{LOADING, NO_CLUSTER, NOT_SUPPORTED, WITNESS};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::server::version::{Kind, Server};
 use redisraft_model::status::{MemberStatus, State, Status};
 use redisraft_resp::key_slot;
@@ -340,7 +340,7 @@ fn info(status: &Status, map: Option<&Map>) -> Tree {
 mod tests {
     use super::*;
     use redisraft_frontend::slots::sample::map;
-    use redisraft_model::cluster::topology::sample::{status, CLUSTER_ID};
+    use redisraft_model::cluster::topology::sample::{CLUSTER_ID, status};
 
     fn ask(status: &Status, line: &str) -> Answer {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -399,8 +399,10 @@ mod tests {
         assert_eq!(text(reply(&status(), "nodes")), expected);
         let mut leading = status();
         leading.node_id = 3;
-        assert!(text(reply(&leading, "nodes"))
-            .starts_with(&format!("{} ::1:5003@15003 myself,master - ", name(3))));
+        assert!(
+            text(reply(&leading, "nodes"))
+                .starts_with(&format!("{} ::1:5003@15003 myself,master - ", name(3)))
+        );
     }
 
     #[test]
@@ -463,8 +465,11 @@ mod tests {
                 assert_eq!(ask(&status, line), Answer::Wait, "{line}");
             }
             let info = text(reply(&status, "info"));
-            assert!(info
-                .starts_with("cluster_state:fail\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:0\r\n"));
+            assert!(
+                info.starts_with(
+                    "cluster_state:fail\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:0\r\n"
+                )
+            );
             assert!(info.contains("cluster_slots_fail:16384\r\n"));
         }
         assert_eq!(text(reply(&status, "myid")), name(2));
@@ -493,8 +498,10 @@ mod tests {
             for line in ["slots", "shards", "nodes", "myid"] {
                 assert!(text(reply(&status, line)).starts_with("NOCLUSTER "), "{line}");
             }
-            assert!(text(reply(&status, "info"))
-                .starts_with("cluster_state:fail\r\ncluster_slots_assigned:0\r\n"));
+            assert!(
+                text(reply(&status, "info"))
+                    .starts_with("cluster_state:fail\r\ncluster_slots_assigned:0\r\n")
+            );
         }
         let joining = Status { state: State::Joining, ..Status::default() };
         assert_eq!(ask(&joining, "slots"), Answer::Wait);
@@ -545,7 +552,9 @@ mod tests {
         map.groups.get_mut("b").unwrap().silence = "refused".into();
         let nodes = text(in_group(&map, "nodes"));
         assert!(nodes.contains(" master - 0 0 1 connected 0-99 200-299 301-16383\n"), "{nodes}");
-        let others = format!("{b} b:1@2,b master,fail - 0 0 2 disconnected 100-199 300\n{c} c:1@2,c master - 0 0 0 connected\n");
+        let others = format!(
+            "{b} b:1@2,b master,fail - 0 0 2 disconnected 100-199 300\n{c} c:1@2,c master - 0 0 0 connected\n"
+        );
         assert!(nodes.ends_with(&others), "{nodes}");
         let Tree::Array(ranges) = in_group(&map, "slots") else { panic!() };
         let leader = Tree::Array(vec![bulk("b"), Tree::Integer(1), bulk(&b), Tree::Map(Vec::new())]);

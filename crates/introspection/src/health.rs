@@ -46,7 +46,7 @@ pub fn ready(status: &Status) -> Result<(), String> {
             "this node is in no cluster: set raft.seeds, or run RAFT.CLUSTER INIT or JOIN"
         }
         State::Joining if !status.join_blocker.is_empty() => {
-            return Err(format!("this node is joining a cluster: {}", status.join_blocker))
+            return Err(format!("this node is joining a cluster: {}", status.join_blocker));
         }
         State::Joining => "this node is joining a cluster",
         State::Removed => "this node was removed from its cluster",

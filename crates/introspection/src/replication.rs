@@ -4,7 +4,7 @@
 //! arrive before its server is promoted wait.
 
 use redisraft_model::cluster::topology::{endpoint, followers, is_healthy, offset, shard_name};
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::status::{MemberStatus, State, Status};
 
 /// Beginnings of the lines of `INFO replication` that describe the server's own link.

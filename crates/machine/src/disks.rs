@@ -4,8 +4,8 @@
 use crate::memory::Memory;
 use crate::room::{Forecast, Measurements, Room, Usage};
 use redisraft_consensus::Index;
-use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::bridge::Bridge;
+use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::settings::Settings;
 use redisraft_model::startup::log_disk::LogDisk;
 use redisraft_model::status::{State, Status};
@@ -19,8 +19,7 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The server is not stopped: after a removal its memory may hold the last copy of the data.
-const WITHOUT_LOG: &str =
-    "A restart would not find this log, so the node acknowledges nothing and does not lead. Put the directory back, or \
+const WITHOUT_LOG: &str = "A restart would not find this log, so the node acknowledges nothing and does not lead. Put the directory back, or \
      restart the server with what is there now";
 
 static FREE_BYTES: AtomicU64 = AtomicU64::new(0);

@@ -4,7 +4,7 @@
 //! dump that appeared after startup. `RAFT.CLUSTER INIT` looks for these in the server's `dir`.
 
 use redisraft_model::shared_config::Change;
-use redisraft_storage::snapshot::{split_config, DumpHead};
+use redisraft_storage::snapshot::{DumpHead, split_config};
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -41,8 +41,7 @@ pub struct LoadedDump {
     begun: SystemTime,
 }
 
-const FROM_APPEND_FILE: &str =
-    "start the server without the module and with appendonly yes, end it by SHUTDOWN SAVE, then start it \
+const FROM_APPEND_FILE: &str = "start the server without the module and with appendonly yes, end it by SHUTDOWN SAVE, then start it \
                                 with the module and appendonly no";
 
 impl Places {

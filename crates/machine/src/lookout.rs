@@ -2,9 +2,9 @@
 
 use crate::addresses;
 use nix::errno::Errno;
-use nix::sys::resource::{getrlimit, Resource};
-use redisraft_model::bridge::findings::RestartRisk;
+use nix::sys::resource::{Resource, getrlimit};
 use redisraft_model::bridge::Bridge;
+use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::settings::Settings;
 use redisraft_model::status::preflight::Ineligibility;
 use std::fs;

@@ -100,7 +100,7 @@ pub(super) fn control_groups(
     files: Files,
     controller: &str,
     mount: &'static str,
-) -> impl Iterator<Item = PathBuf> {
+) -> impl Iterator<Item = PathBuf> + use<> {
     let memberships = files("/proc/self/cgroup".as_ref()).unwrap_or_default();
     let path = memberships.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;

@@ -269,9 +269,9 @@ mod tests {
     fn dir_on_another_disk_must_hold_the_dump_too() {
         let with_dir = |free_mib| Measurements { dir_free_bytes: Some(free_mib * MIB), ..large() };
         assert_eq!(lasting(with_dir(2000)).disk, "");
-        assert!(lasting(with_dir(1999))
-            .disk
-            .contains("2000 MiB on the disk of the server's dir, and 1999 MiB"));
+        assert!(
+            lasting(with_dir(1999)).disk.contains("2000 MiB on the disk of the server's dir, and 1999 MiB")
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! How long the server's main thread waits for a CPU, according to the kernel's statistics. An overloaded host shows
 //! in the thread's own waits, and a container at its CPU limit in the counters of its control group.
 
-use crate::memory::{control_groups, number_after, Files};
+use crate::memory::{Files, control_groups, number_after};
 use redisraft_model::bridge::meters::Reading;
 
 #[derive(Default)]

@@ -35,11 +35,7 @@ impl Listens {
     /// What a `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE` needs. `word` returns a word of it by its position.
     pub fn of<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> Listens {
         let may_match = |name: &[u8]| matches!(name.first(), Some(b'_' | b'*' | b'?' | b'[' | b'\\'));
-        if (1..).map_while(word).any(may_match) {
-            Listens::ImplicitDeletions
-        } else {
-            Listens::Messages
-        }
+        if (1..).map_while(word).any(may_match) { Listens::ImplicitDeletions } else { Listens::Messages }
     }
 }
 

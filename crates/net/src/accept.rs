@@ -1,6 +1,6 @@
 //! Accepted connections on the peer port: probes, and peers that send frames.
 
-use crate::dialogue::{Dialogue, Fate, HandshakeStage, DUPLICATE_ID};
+use crate::dialogue::{DUPLICATE_ID, Dialogue, Fate, HandshakeStage};
 use crate::handshake::{Caller, Incarnation, PeerIdentity};
 use crate::limits::{
     ACCEPT_BUDGET, MAX_CALLERS_PER_ID, MAX_UNAUTHENTICATED_LINKS, MAX_UNAUTHENTICATED_PER_TURN,
@@ -181,11 +181,11 @@ impl Acceptor {
         if link.socket.flush(reactor).is_err() {
             fate = Fate::Close;
         }
-        if let (None, Err(error)) = (was_up, &filled) {
-            if error.kind() == ErrorKind::InvalidData {
-                log::debug!("a connection to the peer port: {error}");
-                reactor.rejections.count(Rejection::Tls);
-            }
+        if let (None, Err(error)) = (was_up, &filled)
+            && error.kind() == ErrorKind::InvalidData
+        {
+            log::debug!("a connection to the peer port: {error}");
+            reactor.rejections.count(Rejection::Tls);
         }
         if let (Fate::Keep, Ok(Filled::Closed) | Err(_)) = (&fate, filled) {
             fate = Fate::Close;
@@ -276,13 +276,12 @@ impl Acceptor {
     }
 
     fn decide(&mut self, link: Link, fate: Fate, reactor: &mut Reactor, now: Instant) {
-        if !matches!(fate, Fate::Keep) {
-            if let Some((id, heard)) =
+        if !matches!(fate, Fate::Keep)
+            && let Some((id, heard)) =
                 link.up().and_then(|caller| Some((caller.id, self.peers.get_mut(&caller)?)))
-            {
-                heard.link = None;
-                self.ended.push(id);
-            }
+        {
+            heard.link = None;
+            self.ended.push(id);
         }
         match fate {
             Fate::Keep => self.keep(link),

@@ -1,9 +1,9 @@
 //! A connection for a thread of its own, encrypted by the same rules as those of peers.
 
-use crate::tls::{Session, FIRST_BYTE};
 use crate::Encryption;
+use crate::tls::{FIRST_BYTE, Session};
 use nix::errno::Errno;
-use nix::sys::socket::{recv, setsockopt, sockopt, MsgFlags};
+use nix::sys::socket::{MsgFlags, recv, setsockopt, sockopt};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;

@@ -14,7 +14,7 @@ use crate::socket::{Filled, Socket};
 use crate::{CaptureBuffer, Event};
 use bytes::{Buf, BytesMut};
 use mio::net::TcpStream;
-use redisraft_resp::{encode_command, parse_reply, Reply};
+use redisraft_resp::{Reply, encode_command, parse_reply};
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -115,10 +115,10 @@ impl Capture {
 
     /// Acknowledges the stream up to `offset`.
     pub fn ack(&mut self, offset: u64) {
-        if let Some(session) = self.session.as_mut().filter(|session| session.greeting.is_up()) {
-            if session.socket.output.len() < MAX_CAPTURE_QUEUE_BYTES {
-                acknowledge(&mut session.socket.output, &offset.to_string());
-            }
+        if let Some(session) = self.session.as_mut().filter(|session| session.greeting.is_up())
+            && session.socket.output.len() < MAX_CAPTURE_QUEUE_BYTES
+        {
+            acknowledge(&mut session.socket.output, &offset.to_string());
         }
     }
 

@@ -97,7 +97,7 @@ impl Dialler {
     pub fn set_peers(&mut self, wanted: &[(u64, String)], reactor: &mut Reactor, now: Instant) {
         let kept = |id: u64, address: &str| wanted.iter().any(|(w, a)| *w == id && a == address);
         let dropped: Vec<u64> =
-            self.peers.iter().filter(|(&id, peer)| !kept(id, &peer.address)).map(|(&id, _)| id).collect();
+            self.peers.iter().filter(|&(&id, peer)| !kept(id, &peer.address)).map(|(&id, _)| id).collect();
         for id in dropped {
             let peer = self.peers.remove(&id).expect("listed above");
             if peer.is_up() && wanted.iter().any(|(wanted_id, _)| *wanted_id == id) {
@@ -193,10 +193,10 @@ impl Dialler {
         now: Instant,
         act: impl FnOnce(&mut Peer, &mut DialContext),
     ) {
-        if let Some((peers, mut context)) = self.split(reactor, now) {
-            if let Some(peer) = peers.get_mut(&id) {
-                act(peer, &mut context);
-            }
+        if let Some((peers, mut context)) = self.split(reactor, now)
+            && let Some(peer) = peers.get_mut(&id)
+        {
+            act(peer, &mut context);
         }
     }
 

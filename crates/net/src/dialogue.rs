@@ -2,15 +2,15 @@
 
 use crate::frame::FrameParser;
 use crate::handshake::{
-    self, Caller, Incarnation, PeerIdentity, Side, Transcript, FIRST_VERSION, INCARNATIONS_VERSION,
-    NO_INCARNATION, PROTOCOL_VERSION,
+    self, Caller, FIRST_VERSION, INCARNATIONS_VERSION, Incarnation, NO_INCARNATION, PROTOCOL_VERSION,
+    PeerIdentity, Side, Transcript,
 };
 use crate::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use crate::send_queue::SendQueue;
 use crate::tls::Binding;
 use crate::{Event, Rejection};
 use bytes::{Bytes, BytesMut};
-use redisraft_resp::{encode_command, CommandParser, Limits};
+use redisraft_resp::{CommandParser, Limits, encode_command};
 use redisraft_text::{from_hex, hex, number};
 use std::ops::Range;
 use std::time::Instant;

@@ -8,7 +8,7 @@ use crate::listener::Listener;
 use crate::reactor::{Class, Reactor, Readiness};
 use crate::send_queue::SendQueue;
 use crate::socket::{Filled, Socket};
-use crate::{own_process, Event, Rejection};
+use crate::{Event, Rejection, own_process};
 use bytes::{Bytes, BytesMut};
 use mio::net::TcpStream;
 use redisraft_resp::limits::MAX_PEER_FRAME_ARGS;
@@ -193,7 +193,7 @@ impl FeedDialogue {
             let length = match self.parser.parse(input, &LIMITS) {
                 Ok(Some(length)) => length,
                 Ok(None) if input.len() > LIMITS.max_frame_bytes => {
-                    return Err(FeedError("command too long".into()))
+                    return Err(FeedError("command too long".into()));
                 }
                 Ok(None) => return Ok(()),
                 Err(error) => return Err(FeedError(error.to_string())),

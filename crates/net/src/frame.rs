@@ -4,7 +4,7 @@ use crate::limits::{LONG_COMMAND_BYTES, READ_BUDGET_BYTES};
 use crate::send_queue::SendQueue;
 use bytes::{Bytes, BytesMut};
 use redisraft_resp::limits::MAX_FRAME_BYTES;
-use redisraft_resp::{write_array_header, write_bulk, write_bulk_header, CommandParser, Limits, CRLF};
+use redisraft_resp::{CRLF, CommandParser, Limits, write_array_header, write_bulk, write_bulk_header};
 use std::ops::Range;
 
 const NAME: &[u8] = b"RAFT";

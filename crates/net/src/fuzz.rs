@@ -1,10 +1,10 @@
 //! Entry points for the targets of `fuzz/`: the protocol of each link, without its socket.
 
 use crate::dialogue::{Dialogue, Fate, HandshakeStage};
-use crate::handshake::{fresh_nonce, hello, Caller, Incarnation, FIRST_VERSION};
-use crate::peer::{answer, HandshakeAnswer, HandshakeStep};
+use crate::handshake::{Caller, FIRST_VERSION, Incarnation, fresh_nonce, hello};
+use crate::peer::{HandshakeAnswer, HandshakeStep, answer};
 use crate::send_queue::SendQueue;
-use crate::{capture, feed, frame, CaptureRequest, Event, Frame, OutFrame, PeerIdentity};
+use crate::{CaptureRequest, Event, Frame, OutFrame, PeerIdentity, capture, feed, frame};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;

@@ -25,7 +25,7 @@
 use crate::tls::Binding;
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_resp::encode_command;
-use redisraft_storage::limits::{Secret, CLUSTER_ID_BYTES};
+use redisraft_storage::limits::{CLUSTER_ID_BYTES, Secret};
 use redisraft_text::{from_hex, hex};
 use sha2::Sha256;
 use std::io;

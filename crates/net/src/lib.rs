@@ -66,20 +66,20 @@ pub use dial_fault::DialFault;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
 pub use forwarding::{
-    challenge, proof, proven_secret, Aside, BatchOutcome, Forward, Forwarded, ForwardedSession, DECLINED,
-    MEMBER_CONNECTIONS, ONLY_FOR_NODES,
+    Aside, BatchOutcome, DECLINED, Forward, Forwarded, ForwardedSession, MEMBER_CONNECTIONS, ONLY_FOR_NODES,
+    challenge, proof, proven_secret,
 };
 pub use forwarding::{
-    hexadecimal, selected_database, BatchName, Bounds, Delimiter, Endorsement, Framing, Harm, PoisonCommand,
-    ReplySize, Tag,
+    BatchName, Bounds, Delimiter, Endorsement, Framing, Harm, PoisonCommand, ReplySize, Tag, hexadecimal,
+    selected_database,
 };
 pub use frame::{Frame, FrameParser, OutFrame};
-pub use handshake::{is_cluster_id, Caller, Incarnation, PeerIdentity};
+pub use handshake::{Caller, Incarnation, PeerIdentity, is_cluster_id};
 pub use handshake::{FIRST_VERSION, INCARNATIONS_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
 pub use links::{LinkConfig, Links};
 pub use listener::{bound, listen, listen_nonblocking};
 pub use probe::{Entrance, Probe};
-pub use resolve::{by_the_system, Resolve};
+pub use resolve::{Resolve, by_the_system};
 pub use tls::{AskCallers, Encryption, KeyShare, Tls, TlsFiles};
 #[cfg(feature = "tls")]
 pub use tls::{Lifetime, Lifetimes, TlsError};

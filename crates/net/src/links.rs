@@ -6,7 +6,7 @@ use crate::dial::Dialler;
 use crate::dialogue::NO_CLUSTER;
 use crate::feed::Feed;
 use crate::forwarding::{Forward, Forwarder};
-use crate::handshake::{Caller, Incarnation, FIRST_VERSION, NO_INCARNATION};
+use crate::handshake::{Caller, FIRST_VERSION, Incarnation, NO_INCARNATION};
 use crate::listener::Listener;
 use crate::port_holder::has_listener;
 use crate::reactor::{Class, Reactor, Readiness};

@@ -1,9 +1,9 @@
 //! Accepting connections within a budget.
 
 use crate::reactor::{Class, Reactor};
-use mio::net::{TcpListener, TcpStream};
 use mio::Token;
-use nix::sys::socket::{self, sockopt, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage};
+use mio::net::{TcpListener, TcpStream};
+use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, sockopt};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};

@@ -5,7 +5,7 @@
 //! much faster than reading the kernel's table of all TCP sockets, which takes milliseconds even when that table is
 //! empty.
 
-use nix::sys::socket::{getpeername, getsockname, SockaddrStorage};
+use nix::sys::socket::{SockaddrStorage, getpeername, getsockname};
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};

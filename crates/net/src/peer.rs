@@ -2,7 +2,7 @@
 
 use crate::dial_fault::{NAME_FAILED, NAME_TIMED_OUT, UNKNOWN_SECRET};
 use crate::dialogue::{DUPLICATE_ID, NO_CLUSTER, TLS_ONLY, WRONG_ID};
-use crate::handshake::{self, Incarnation, Nonce, PeerIdentity, Side, Transcript, FIRST_VERSION};
+use crate::handshake::{self, FIRST_VERSION, Incarnation, Nonce, PeerIdentity, Side, Transcript};
 use crate::limits::{MAX_QUICK_REDIALS, MAX_RECONNECT_INTERVAL_MS};
 use crate::reactor::{Class, Reactor, Readiness};
 use crate::resolve::{Lookup, Resolver};
@@ -11,11 +11,11 @@ use crate::socket::{Filled, Socket};
 use crate::tls::Binding;
 use crate::{Event, PeerStats};
 use bytes::{Buf, BytesMut};
-use mio::net::TcpStream;
 use mio::Token;
+use mio::net::TcpStream;
 use redisraft_consensus::random::split_mix;
 use redisraft_resp::limits::MAX_UNAUTHENTICATED_FRAME_BYTES;
-use redisraft_resp::{encode_command, parse_reply, Reply};
+use redisraft_resp::{Reply, encode_command, parse_reply};
 use redisraft_text::from_hex;
 use std::collections::VecDeque;
 use std::io;
@@ -312,10 +312,10 @@ impl Peer {
 
     /// Writes what is queued on the established link.
     pub fn flush(&mut self, context: &mut DialContext) {
-        if let State::Up { socket, .. } = &mut self.state {
-            if socket.flush(context.reactor).is_err() {
-                self.broke(context);
-            }
+        if let State::Up { socket, .. } = &mut self.state
+            && socket.flush(context.reactor).is_err()
+        {
+            self.broke(context);
         }
     }
 

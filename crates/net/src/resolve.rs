@@ -3,8 +3,8 @@
 use mio::Waker;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::mpsc::{channel, Receiver, Sender};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// Finds the addresses of `host:port`. It may block.
 pub type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;

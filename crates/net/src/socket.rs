@@ -3,10 +3,10 @@
 use crate::limits::{READ_BUDGET_BYTES, WRITE_BUDGET_BYTES};
 use crate::reactor::{Class, Reactor, Readiness};
 use crate::send_queue::SendQueue;
-use crate::tls::{Binding, Session, Tls, FIRST_BYTE};
+use crate::tls::{Binding, FIRST_BYTE, Session, Tls};
 use bytes::BytesMut;
-use mio::net::TcpStream;
 use mio::Token;
+use mio::net::TcpStream;
 use nix::sys::socket::{setsockopt, sockopt};
 use std::io::{self, Read};
 use std::net::IpAddr;

@@ -2,7 +2,7 @@
 
 use crate::frames::WireError;
 use crate::replication::capture::CaptureError;
-use redisraft_storage::log::{shell_word, CorruptEntry, LogError};
+use redisraft_storage::log::{CorruptEntry, LogError, shell_word};
 use redisraft_storage::snapshot::SnapshotError;
 use std::path::PathBuf;
 

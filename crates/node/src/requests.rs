@@ -1,7 +1,7 @@
 //! Dispatches the main thread's messages to the node, for both the runtime and the simulator.
 
 use crate::{Fatal, Node, World};
-use redisraft_model::bridge::{changes, AdminRequest, Answer, Bridge, RequestId, ToMain, ToNode};
+use redisraft_model::bridge::{AdminRequest, Answer, Bridge, RequestId, ToMain, ToNode, changes};
 use redisraft_storage::snapshot::Job;
 
 impl Node {

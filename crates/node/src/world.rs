@@ -1,6 +1,6 @@
 //! The boundary between a node and its surroundings. The runtime, the unit tests and the simulator each implement it.
 
-use crate::frames::{kinds, Encoded, Frame};
+use crate::frames::{Encoded, Frame, kinds};
 use crate::limits::{EXACT_ENTRIES, MAX_UNWRITTEN_BYTES};
 use crate::report;
 use crate::rotation::Keyring;
@@ -9,7 +9,7 @@ use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::DEFAULT_LOG_BYTES;
-use redisraft_net::{Caller, Incarnation, FIRST_VERSION, PROTOCOL_VERSION};
+use redisraft_net::{Caller, FIRST_VERSION, Incarnation, PROTOCOL_VERSION};
 use redisraft_storage::log::{CorruptEntry, Entry, Erasure, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 

@@ -1,7 +1,7 @@
 //! The commands with which a replica introduces itself, up to `PSYNC` or `SYNC`.
 
 use crate::HANDSHAKE_TIMEOUT;
-use redisraft_resp::{parse_command, Limits};
+use redisraft_resp::{Limits, parse_command};
 use std::io::{self, ErrorKind};
 use std::time::Instant;
 
@@ -44,7 +44,7 @@ pub fn run(session: &mut impl Connection) -> io::Result<Wish> {
                         is_psync: !arguments.is_empty(),
                         position: position(arguments),
                         ..wish
-                    })
+                    });
                 }
                 Err(error) => Err(error),
             },
@@ -61,7 +61,7 @@ fn position(arguments: &[String]) -> Option<(String, u64)> {
 }
 
 fn configure(wish: &mut Wish, options: &[String]) -> Result<String, String> {
-    for pair in options.chunks_exact(2) {
+    for pair in options.as_chunks::<2>().0 {
         match (pair[0].to_ascii_lowercase().as_str(), pair[1].as_str()) {
             ("rdb-only", value) => wish.is_dump_only = value == "1",
             // `redis-cli --replica` asks for an empty dump, and discards whichever it gets.
@@ -70,7 +70,7 @@ fn configure(wish: &mut Wish, options: &[String]) -> Result<String, String> {
                 return Err(
                     "ERR not supported: a dump holds everything; use FUNCTION DUMP for functions alone"
                         .into(),
-                )
+                );
             }
             _ => {}
         }

@@ -12,13 +12,13 @@ mod session;
 
 use redisraft_model::bridge::{Bridge, ToRuntime};
 use redisraft_net::client::Client;
-use redisraft_net::{listen, BlockingStream};
+use redisraft_net::{BlockingStream, listen};
 use redisraft_storage::log::disk::Disk;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 pub const MAX_CONNECTIONS: u64 = 32;
@@ -64,12 +64,14 @@ impl Port {
         let port = Arc::new(self);
         listeners.into_iter().try_for_each(|listener| {
             let port = port.clone();
-            spawn(move || loop {
-                let accepted = listener.accept();
-                redisraft_storage::halt::pass();
-                match accepted {
-                    Ok((socket, remote)) => port.clone().admit(socket, remote),
-                    Err(_) => std::thread::sleep(ACCEPT_PAUSE),
+            spawn(move || {
+                loop {
+                    let accepted = listener.accept();
+                    redisraft_storage::halt::pass();
+                    match accepted {
+                        Ok((socket, remote)) => port.clone().admit(socket, remote),
+                        Err(_) => std::thread::sleep(ACCEPT_PAUSE),
+                    }
                 }
             })
         })

@@ -1,18 +1,18 @@
 //! One external replica: its rights, its dump, and its stream.
 
-use crate::handshake::{Connection, Wish};
 use crate::Port;
-use redisraft_model::bridge::replicas::{Base, Chunk, Cursor, ReplicaRequest, Reply};
+use crate::handshake::{Connection, Wish};
 use redisraft_model::bridge::ToRuntime;
+use redisraft_model::bridge::replicas::{Base, Chunk, Cursor, ReplicaRequest, Reply};
 use redisraft_model::shared_config;
-use redisraft_net::client::{retry, CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock};
 use redisraft_net::BlockingStream;
+use redisraft_net::client::{CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock, retry};
 use redisraft_storage::log::disk::Mode;
-use redisraft_storage::snapshot::{config_field, copy_with_config, Label};
+use redisraft_storage::snapshot::{Label, config_field, copy_with_config};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{channel, RecvTimeoutError};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// A replica that neither reads nor sends anything for this long is cut off, as by a stock master's `repl-timeout`.
@@ -89,15 +89,17 @@ impl<'p> Session<'p> {
         let (counters, remote) = (&self.port.counters, self.remote);
         self.checked_at = Some(Instant::now());
         counters.replicas.fetch_add(1, Relaxed);
-        let result =
-            self.synchronize(&wish)
-                .and_then(|cursor| if wish.is_dump_only { Ok(()) } else { self.follow(cursor) });
+        let result = self
+            .synchronize(&wish)
+            .and_then(|cursor| if wish.is_dump_only { Ok(()) } else { self.follow(cursor) });
         counters.replicas.fetch_sub(1, Relaxed);
         match result {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::TimedOut => {
                 counters.too_slow.fetch_add(1, Relaxed);
-                log::warn!("replica {remote} is too slow, and was cut off: {error}. Speed up its link, or raise raft.log-keep-size");
+                log::warn!(
+                    "replica {remote} is too slow, and was cut off: {error}. Speed up its link, or raise raft.log-keep-size"
+                );
             }
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 log::error!("replica {remote} gets no dump: {error}")
@@ -181,7 +183,7 @@ impl<'p> Session<'p> {
                 Ok(reply) => return Ok(reply),
                 Err(RecvTimeoutError::Timeout) => self.send(sign_of_life)?,
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err(io::Error::other("this node is not a member of a cluster"))
+                    return Err(io::Error::other("this node is not a member of a cluster"));
                 }
             }
         }

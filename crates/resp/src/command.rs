@@ -1,7 +1,7 @@
 //! Commands: an array of bulk strings, or one line of words.
 
-use crate::limits::{self, MAX_RESP_HEADER_DIGITS, MAX_STREAM_ARGS};
 use crate::RespError;
+use crate::limits::{self, MAX_RESP_HEADER_DIGITS, MAX_STREAM_ARGS};
 use std::ops::Range;
 
 /// The limits on one sender's commands.

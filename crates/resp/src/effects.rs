@@ -3,7 +3,7 @@
 //! The payload of a normal entry is a piece of a replication stream: RESP arrays of bulk strings, which begin and end in
 //! database 0.
 
-use crate::{parse_command, Limits, RespError};
+use crate::{Limits, RespError, parse_command};
 use std::ops::Range;
 use std::str::FromStr;
 

@@ -16,12 +16,12 @@ mod reply;
 mod slot;
 mod walk;
 
-pub use command::{parse_command, CommandParser, Limits};
-pub use effects::{effects, Effect, EffectWalk};
-pub use encode::{encode_command, write_array_header, write_bulk, write_bulk_header, CRLF};
-pub use info::{info_databases, info_field, DatabaseInfo};
-pub use part::{parse_part, Part, ReplyEnd};
-pub use reply::{parse_long_reply, parse_reply, Reply};
+pub use command::{CommandParser, Limits, parse_command};
+pub use effects::{Effect, EffectWalk, effects};
+pub use encode::{CRLF, encode_command, write_array_header, write_bulk, write_bulk_header};
+pub use info::{DatabaseInfo, info_databases, info_field};
+pub use part::{Part, ReplyEnd, parse_part};
+pub use reply::{Reply, parse_long_reply, parse_reply};
 pub use slot::{crc16, key_slot};
 pub use walk::CommandWalk;
 

@@ -1,7 +1,7 @@
 //! Replies, for the few requests that this program makes itself.
 
-use crate::limits::{MAX_LONG_REPLY_BYTES, MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 use crate::RespError;
+use crate::limits::{MAX_LONG_REPLY_BYTES, MAX_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_REPLY_ELEMENTS};
 
 /// One RESP2 reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,8 +74,8 @@ impl Reply {
 
     /// The value of `name` in an array of alternating names and values.
     pub fn field(&self, name: &str) -> Option<&Reply> {
-        let mut pairs = self.elements().chunks_exact(2);
-        pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+        let (pairs, _) = self.elements().as_chunks();
+        pairs.iter().find(|[key, _]| key.bytes() == Some(name.as_bytes())).map(|[_, value]| value)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Follows a command through its bytes as they come, without keeping them.
 
-use crate::command::{bulk_header, number_line, Limits};
 use crate::RespError;
+use crate::command::{Limits, bulk_header, number_line};
 
 /// The parsing position within a command that is too long to be handled whole.
 #[derive(Debug)]

@@ -10,10 +10,10 @@
 
 use crate::gaps::unbroken_after;
 use crate::records::shown;
-use crate::step::{Step, MALFORMED};
+use crate::step::{MALFORMED, Step};
 use redisraft_model::shared_config::CheckedRights;
 use redisraft_model::status::Status;
-use redisraft_net::{challenge, proven_secret, ForwardedSession, PeerIdentity};
+use redisraft_net::{ForwardedSession, PeerIdentity, challenge, proven_secret};
 use redisraft_resp::encode_command;
 use redisraft_storage::limits::Secret;
 use redisraft_text::number;
@@ -193,8 +193,8 @@ fn check(claim: &Claim, step: Option<&Step>, node: &Situation) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft_model::status::backups::Listing;
     use redisraft_model::status::MemberStatus;
+    use redisraft_model::status::backups::Listing;
     use redisraft_net::proof;
 
     const IDENTITY: PeerIdentity =

@@ -2,7 +2,7 @@
 
 use crate::given_time::GivenTime;
 use crate::mistake::Until;
-use crate::moment::{local, Moment};
+use crate::moment::{Moment, local};
 use crate::plan::Way;
 use crate::receipt::{has_kept_later, undo_command};
 use crate::records::shown;
@@ -151,7 +151,9 @@ impl Wish {
     /// Refuses an `UNDO` that would return keys which its restore has left alone.
     pub(super) fn check_undo(&self) -> Result<(), String> {
         match &self.target {
-            Target::Moment(Moment::BeforeRestore(id)) if has_kept_later(id) && self.until.is_none() && !self.force => {
+            Target::Moment(Moment::BeforeRestore(id))
+                if has_kept_later(id) && self.until.is_none() && !self.force =>
+            {
                 Err(format!(
                     "restore {id} has changed only the keys of a mistake, and {} takes that back. Without KEEP-LATER \
                      the other keys would lose their later writes too: add FORCE if you mean that",

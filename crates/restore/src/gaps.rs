@@ -43,6 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::single_range_in_vec_init, reason = "these are lists of ranges")]
     fn entry_that_only_a_dump_holds_is_missing() {
         for (chains, base, missing, unbroken) in [
             (vec![], 30, vec![], 30),

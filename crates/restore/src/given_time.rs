@@ -6,8 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Span, Timestamp, ZonedDateTime};
 
-const FORMS: &str =
-    "write 2026-12-23T14:05, 2026-12-23T14:05:30+01:00, '23 Dec 2026 14:05:30.123', 14:05 for today, \
+const FORMS: &str = "write 2026-12-23T14:05, 2026-12-23T14:05:30+01:00, '23 Dec 2026 14:05:30.123', 14:05 for today, \
                      'yesterday 14:05', '10 minutes ago', or @1798034700";
 
 /// The formats of Redis and Valkey, of `date` and RFC 2822 without weekday and zone, and of web servers.
@@ -146,7 +145,9 @@ fn check_duration(text: &str) -> Result<(), &'static str> {
     if is_iso {
         Ok(())
     } else if text.split(|it| !matches!(it, '0'..='9' | '.' | ',')).any(may_be_grouped) {
-        Err("a comma or point before three digits may be a decimal point or group them: write the digits alone")
+        Err(
+            "a comma or point before three digits may be a decimal point or group them: write the digits alone",
+        )
     } else if text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M") {
         Err("M may be minutes or months: write the word")
     } else {
@@ -207,15 +208,15 @@ fn unix(text: &str) -> Option<Result<Timestamp, String>> {
         10 if is_bare && is_hour() => {
             return Some(Err(format!(
                 "that may be a date with an hour, or seconds since 1970: write @{text} for those"
-            )))
+            )));
         }
         11.. if is_bare => {
-            return Some(Err(format!("that number is neither seconds nor milliseconds since 1970: {FORMS}")))
+            return Some(Err(format!("that number is neither seconds nor milliseconds since 1970: {FORMS}")));
         }
         length if is_bare && length != 10 => {
             return Some(Err(format!(
                 "that number has no unit: write @{text} for seconds since 1970, or {FORMS}"
-            )))
+            )));
         }
         // Only the presence of a fraction matters.
         _ => Timestamp::new(value, i32::from(fraction.bytes().any(|digit| digit != b'0'))),
@@ -246,7 +247,7 @@ fn civil(words: &[&str], today: Date) -> Result<DateTime, String> {
     let text = words.join(" ");
     let found = match *words {
         [day] if is(day, "today") || is(day, "yesterday") => {
-            return Err(format!("that is a whole day: add the time, as in '{day} 00:00'"))
+            return Err(format!("that is a whole day: add the time, as in '{day} 00:00'"));
         }
         [day, time] if is(day, "yesterday") => today.yesterday().ok().zip(clock(time)),
         [day, time] if is(day, "today") => Some(today).zip(clock(time)),
@@ -279,19 +280,21 @@ fn civil(words: &[&str], today: Date) -> Result<DateTime, String> {
 fn in_zone(civil: DateTime, zone: &TimeZone, abbreviation: Option<&str>) -> Result<Timestamp, String> {
     let ambiguous = zone.to_ambiguous_timestamp(civil);
     match (ambiguous.offset(), abbreviation) {
-        (AmbiguousOffset::Gap { .. }, _) => {
-            Err(format!("clocks were changed, and skipped {civil} in that time zone: add the offset that you mean"))
-        }
+        (AmbiguousOffset::Gap { .. }, _) => Err(format!(
+            "clocks were changed, and skipped {civil} in that time zone: add the offset that you mean"
+        )),
         (_, Some(name)) => {
             let mut times = [ambiguous.earlier(), ambiguous.later()].into_iter().flatten();
             times.find(|time| zone.to_offset_info(*time).abbreviation().eq_ignore_ascii_case(name)).ok_or_else(|| {
                 format!("{name} is not this machine's time zone at {civil}, and may name several: write an offset such as +01:00, or a place such as Europe/Berlin")
             })
         }
-        (AmbiguousOffset::Fold { before, after }, None) => {
-            Err(format!("clocks were changed, and {civil} came twice in that time zone: add the offset, {before} or {after}"))
+        (AmbiguousOffset::Fold { before, after }, None) => Err(format!(
+            "clocks were changed, and {civil} came twice in that time zone: add the offset, {before} or {after}"
+        )),
+        (AmbiguousOffset::Unambiguous { .. }, None) => {
+            ambiguous.unambiguous().map_err(|error| error.to_string())
         }
-        (AmbiguousOffset::Unambiguous { .. }, None) => ambiguous.unambiguous().map_err(|error| error.to_string()),
     }
 }
 

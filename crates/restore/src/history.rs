@@ -5,28 +5,28 @@
 
 use crate::auth::reach;
 use crate::command::{Target, Wish};
-use crate::files::{failed, SpoolFile};
-use crate::gaps::{gaps, Gap};
+use crate::files::{SpoolFile, failed};
+use crate::gaps::{Gap, gaps};
 use crate::job::Restorer;
 use crate::leader::Leader;
-use crate::moment::{local, Cut, Found, Moment, Search};
+use crate::moment::{Cut, Found, Moment, Search, local};
 use crate::records::shown;
 use crate::too_old::TooOld;
 use crate::{given_dump, undo};
 use bytes::Bytes;
 use redisraft_backup::{BackupError, Catalog, Entries, Folder};
 use redisraft_frontend::slots::Slots;
-use redisraft_model::bridge::replicas::{Chunk, ReplicaRequest, Reply};
 use redisraft_model::bridge::ToRuntime;
+use redisraft_model::bridge::replicas::{Chunk, ReplicaRequest, Reply};
 use redisraft_model::records::origin;
 use redisraft_model::status::backups::none_here;
-use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft_storage::log::Kind;
-use redisraft_storage::snapshot::{survey, Depth, DumpHead, GivenDump, Label};
+use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
+use redisraft_storage::snapshot::{Depth, DumpHead, GivenDump, Label, survey};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{channel, RecvTimeoutError};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 /// How often a thread that waits asks whether it is still wanted.
@@ -74,7 +74,7 @@ impl OwnLog {
                 Ok(reply) => return Ok(reply),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err("this node is not a member of a cluster".into())
+                    return Err("this node is not a member of a cluster".into());
                 }
             }
         }
@@ -253,10 +253,10 @@ pub fn write(
         }
     };
     // The undo data has no position in the log, so it cannot be used with `until`.
-    if let (Moment::BeforeRestore(id), None) = (moment, until) {
-        if let Some(past) = undo::write(node, id, spool)? {
-            return Ok(past);
-        }
+    if let (Moment::BeforeRestore(id), None) = (moment, until)
+        && let Some(past) = undo::write(node, id, spool)?
+    {
+        return Ok(past);
     }
     of_log(node, moment, spool, check)?.or_else(|miss| {
         let catalog = catalog();
@@ -403,7 +403,9 @@ fn find_in_backups(
         .filter(|(found, _)| miss.cut.is_none_or(|cut| cut == found.cut || has_seen(cut)));
     match (found, gap) {
         // U8
-        (Some((Found { cut, second, .. }, _)), Some(gap)) if *moment == Moment::BeforeFlush && cut.index < gap.first => {
+        (Some((Found { cut, second, .. }, _)), Some(gap))
+            if *moment == Moment::BeforeFlush && cut.index < gap.first =>
+        {
             Err(format!(
                 "{gap}, and a flush may be among them. The last one before the gap is in entry {}{}: if you mean that one, \
                  use RAFT.RESTORE ENTRY {}, and otherwise ask another node",
@@ -412,7 +414,9 @@ fn find_in_backups(
                 cut.index - 1
             ))
         }
-        (Some((Found { cut, .. }, _)), Some(gap)) if matches!(moment, Moment::BeforeWrite { .. }) && cut.index < gap.first => {
+        (Some((Found { cut, .. }, _)), Some(gap))
+            if matches!(moment, Moment::BeforeWrite { .. }) && cut.index < gap.first =>
+        {
             Err(format!("{gap}, and a write of that key may be among them: ask another node"))
         }
         (Some(found), _) => Ok(found),

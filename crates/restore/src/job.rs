@@ -3,24 +3,24 @@
 use crate::auth::Claim;
 use crate::command::{Target, Wish};
 use crate::files::{Scratch, SpoolFile};
-use crate::history::{self, CancelCheck, OwnLog, Past, PERIOD};
+use crate::history::{self, CancelCheck, OwnLog, PERIOD, Past};
 use crate::keep_later::{KeepLater, READ_PERIOD};
 use crate::leader::Leader;
-use crate::mistake::{author_line, Mistake, Until};
+use crate::mistake::{Mistake, Until, author_line};
 use crate::moment::{self, Moment};
 use crate::ownership::{Coverage, Moved};
-use crate::past::{PastServer, Recipe, PAST_FILE};
-use crate::plan::{Difference, Extent, LeaderInfo, Plan, Way, DELETE_BYTES, RESTORE_BYTES};
+use crate::past::{PAST_FILE, PastServer, Recipe};
+use crate::plan::{DELETE_BYTES, Difference, Extent, LeaderInfo, Plan, RESTORE_BYTES, Way};
 use crate::platform::{Platform, System};
 use crate::receipt::{new_id, undo_command};
-use crate::records::{shown, Record};
+use crate::records::{Record, shown};
 use crate::retries::Retries;
 use crate::stage::{MISSING, SAME};
-use crate::state::{first_keys, KeyList, RestoreState};
+use crate::state::{KeyList, RestoreState, first_keys};
 use crate::step::{Scope, Step};
 use crate::undo::{Filling, Recorder, UndoOutcome};
-use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_time_series};
 use redisraft_frontend::keyspace::Cursor;
+use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_time_series};
 use redisraft_frontend::replay::modules::MODULE_TYPE;
 use redisraft_frontend::slots::Slots;
 use redisraft_model::bridge::{Answer, Bridge, RequestId, ToNode};
@@ -28,7 +28,7 @@ use redisraft_model::server::capabilities::{Capabilities, Lack, Transfer};
 use redisraft_model::server::version::Server;
 use redisraft_model::shared_config::CheckedRights;
 use redisraft_model::startup::setup::Setup;
-use redisraft_net::client::{retry, CallError, RetryPolicy};
+use redisraft_net::client::{CallError, RetryPolicy, retry};
 use redisraft_storage::log::disk::{Disk, OpenDirectory};
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -37,7 +37,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -333,7 +333,7 @@ impl Job {
         let (node, check): (_, CancelCheck) = (&self.node, &|| self.check());
         match wish.until {
             Some(Until::Time(last)) if last > node.platform.wall_clock() => {
-                return Err(format!("UNTIL {} has not come yet", moment::local(last)))
+                return Err(format!("UNTIL {} has not come yet", moment::local(last)));
             }
             _ => self.report("The past is being read."),
         }
@@ -373,13 +373,14 @@ impl Job {
         let mut records = SpoolFile::create(scratch.0.join("records"), false)?;
         let mut server = PastServer::new(node.platform.load_past(&scratch.0, &local.recipe, check)?);
         drop(scratch);
-        if let Target::Moment(Moment::BeforeWrite { database, key, counts_expiry }) = &mut wish.target {
-            if !expired.is_empty() && !server.has_any(*database, key, &expired)? {
-                // No client has caused that expiry, so the write before it is meant.
-                *counts_expiry = false;
-                drop((server, records, leader, keep_later));
-                return self.prepare(wish, local);
-            }
+        if let Target::Moment(Moment::BeforeWrite { database, key, counts_expiry }) = &mut wish.target
+            && !expired.is_empty()
+            && !server.has_any(*database, key, &expired)?
+        {
+            // No client has caused that expiry, so the write before it is meant.
+            *counts_expiry = false;
+            drop((server, records, leader, keep_later));
+            return self.prepare(wish, local);
         }
         let past_map = server.map()?;
         let map = past_map.as_ref().map_or(Vec::new(), |map| map.encode());
@@ -547,11 +548,17 @@ fn conclude(
         Ok(format!("restored: {summary}\n{undo}\n{command}"))
     };
     match (sent, outcome) {
-        (sent, Ok(UndoOutcome::Done(kept))) => done(&sent.unwrap_or("the leader's reply was lost, but the log has it".into()), kept),
-        (Ok(summary), Ok(UndoOutcome::Abandoned)) => done(&summary, Err("a client has imitated its receipt".into())),
+        (sent, Ok(UndoOutcome::Done(kept))) => {
+            done(&sent.unwrap_or("the leader's reply was lost, but the log has it".into()), kept)
+        }
+        (Ok(summary), Ok(UndoOutcome::Abandoned)) => {
+            done(&summary, Err("a client has imitated its receipt".into()))
+        }
         (Ok(summary), Err(reason)) => done(&summary, Err(reason)),
         (Err(reason), Ok(UndoOutcome::Abandoned)) => Err(format!("nothing was restored: {reason}")),
-        (Err(reason), Err(other)) if !has_committed => Err(format!("nothing was restored: {reason}; {other}")),
+        (Err(reason), Err(other)) if !has_committed => {
+            Err(format!("nothing was restored: {reason}; {other}"))
+        }
         (Err(reason), Err(other)) => Err(format!(
             "it is not known whether all or nothing was restored: {reason}; {other}. {command} makes a plan only if all was"
         )),

@@ -2,9 +2,9 @@
 //!
 //! `auth.rs` is its other end.
 
-use crate::auth::{forwarded_session, Claim, UNCONFIRMED};
+use crate::auth::{Claim, UNCONFIRMED, forwarded_session};
 use crate::job::Restorer;
-use crate::step::{Step, NAME};
+use crate::step::{NAME, Step};
 use redisraft_model::status::MemberStatus;
 use redisraft_net::client::{CallError, ErrorCode, LeaderClient, Login, Route, Timeouts, Transport};
 use redisraft_net::proof;

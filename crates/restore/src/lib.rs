@@ -61,7 +61,7 @@ mod undo;
 
 pub use command::RestoreCommand;
 pub use job::{Local, Restorer, Site};
-pub use past::{Recipe, COPIED_SETTINGS, PAST_FILE};
+pub use past::{COPIED_SETTINGS, PAST_FILE, Recipe};
 
 /// For the targets of `fuzz/`.
 #[doc(hidden)]

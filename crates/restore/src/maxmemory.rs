@@ -135,9 +135,9 @@ mod tests {
             let refusal = text("allkeys-lru", false);
             assert!(refusal.starts_with("ERR") && refusal.contains(place), "{refusal}");
             assert!(text("allkeys-lru", true).ends_with("keys are evicted"));
-            assert!(["noeviction", "volatile-lru"]
-                .iter()
-                .all(|it| text(it, false).ends_with("you raise it")));
+            assert!(
+                ["noeviction", "volatile-lru"].iter().all(|it| text(it, false).ends_with("you raise it"))
+            );
         }
     }
 }

@@ -17,7 +17,7 @@ use redisraft_model::effects::access::{self, Name};
 use redisraft_model::records::authors;
 use redisraft_model::records::implicit_deletions::Cause;
 use redisraft_model::records::timestamp::Timestamp;
-use redisraft_resp::{effects, Effect};
+use redisraft_resp::{Effect, effects};
 use redisraft_text::glob;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +27,7 @@ const OWN_PREFIX: &[u8] = b"__raft_";
 const MAX_NAMED: usize = 8;
 /// The commands that move data from one key to another.
 const MOVES: [&str; 7] = ["rename", "renamenx", "move", "lmove", "rpoplpush", "smove", "swapdb"];
-const MOVE_WARNING: &str =
-    "WARNING: the mistake has moved data between keys, and each key is restored by itself. If \
+const MOVE_WARNING: &str = "WARNING: the mistake has moved data between keys, and each key is restored by itself. If \
     only the source is kept, the moved data is lost; if only the target is kept, both keys have it.";
 
 /// Where a mistake ends. It begins at the moment of the restore.

@@ -9,7 +9,7 @@ use redisraft_frontend::slots::Slots;
 use redisraft_model::effects::access::Name;
 use redisraft_model::records::authors;
 use redisraft_model::records::timestamp::Timestamp;
-use redisraft_resp::{effects, Effect};
+use redisraft_resp::{Effect, effects};
 
 /// The most expired fields of one key that a search reports.
 const MAX_EXPIRED: usize = 1000;

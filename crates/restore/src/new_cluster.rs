@@ -4,27 +4,26 @@
 //! exists, and then loads the snapshot as after a restart. So a failure or a crash leaves no half-restored node.
 
 use crate::deployment::{Assembled, Assembly, Portion};
-use crate::files::{failed, Scratch, SpoolFile};
+use crate::files::{Scratch, SpoolFile, failed};
 use crate::given_time::GivenTime;
 use crate::job::Restorer;
 use crate::maxmemory::{self, Limit};
-use crate::past::{Recipe, PAST_FILE};
+use crate::past::{PAST_FILE, Recipe};
 use crate::past_dump::{self, Observer, Progress};
-use redisraft_backup::{utc, BackupError, Catalog, Folder, Moment, Past};
+use redisraft_backup::{BackupError, Catalog, Folder, Moment, Past, utc};
 use redisraft_model::bridge::Restored;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};
 use redisraft_model::settings::Settings;
-use redisraft_model::shared_config::{rules, Change, State};
-use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
+use redisraft_model::shared_config::{Change, State, rules};
 use redisraft_storage::log::Kind;
+use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft_storage::snapshot::split_config;
 use redisraft_text::{check_path_length, echo, number};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const USAGE: &str =
-    "write RAFT.CLUSTER INIT [id] FROM path [TIME time | ENTRY index | POINT name [GROUP name | \
+const USAGE: &str = "write RAFT.CLUSTER INIT [id] FROM path [TIME time | ENTRY index | POINT name [GROUP name | \
                      SLOTS from-to]] [NOUSERS] [FORCE]";
 const OPTIONS: [&str; 6] = ["time", "entry", "point", "lossless", "nousers", "force"];
 /// An error suggests at most this many directories.
@@ -165,7 +164,7 @@ impl Request {
             Some(_) => {
                 return Err(
                     "a dump holds one moment: for TIME, ENTRY or POINT name the backup directory".into()
-                )
+                );
             }
         };
         input.finish()?;
@@ -294,7 +293,7 @@ fn only_cluster(directory: &Path) -> Result<Catalog, String> {
             [folder.damaged_files(), vec![advice]].concat().join(". ")
         }
         [_] => {
-            return Ok(catalogs.into_iter().find(|it| !it.folders.is_empty()).expect("one has the folder"))
+            return Ok(catalogs.into_iter().find(|it| !it.folders.is_empty()).expect("one has the folder"));
         }
         _ => {
             let choices = folders.iter().map(|it| format!("{} ({})", it.path.display(), last_time(it)));

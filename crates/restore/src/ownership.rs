@@ -4,7 +4,7 @@
 //!   transaction runs only while no move is open. It changes only the slots that the group has owned without
 //!   interruption since that moment.
 
-use redisraft_frontend::slots::{Map, Owners, Slots, DATABASE};
+use redisraft_frontend::slots::{DATABASE, Map, Owners, Slots};
 use redisraft_resp::key_slot;
 
 pub const MAP_DATABASE: u32 = DATABASE as u32;
@@ -121,19 +121,27 @@ pub fn check(past: Option<&Map>, present: &Map) -> Result<Moved, String> {
     let is_open = |target: &str, left: &Slots| target == name || left.overlaps(&owned);
     let open = present.moves().find(|(target, it)| it.state.is_open() && is_open(target, &it.left));
     Err(match (past, open) {
-        (Some(past), _) if past.deployment != present.deployment => "that is the past of another deployment".into(),
-        (Some(past), _) if past.name != *name => format!("that is the past of group {}, and this is group {name}", past.name),
+        (Some(past), _) if past.deployment != present.deployment => {
+            "that is the past of another deployment".into()
+        }
+        (Some(past), _) if past.name != *name => {
+            format!("that is the past of group {}, and this is group {name}", past.name)
+        }
         _ if !moved.is_empty() && owned.difference(&moved).is_empty() => format!(
             "the slots {moved} have changed their owner since that moment, and none has stayed in this group: choose a \
              later moment, or restore all groups as docs/restore-groups.md says"
         ),
-        (_, Some((_, open))) => format!("slots of this group are moving: end that by RAFT.SLOTS CANCEL {}", open.name),
+        (_, Some((_, open))) => {
+            format!("slots of this group are moving: end that by RAFT.SLOTS CANCEL {}", open.name)
+        }
         _ if present.is_moving() => "slots of this group are moving: see RAFT.SLOTS MOVES".into(),
         _ if !present.orphaned.is_empty() => format!(
             "this group has stranded keys in the slots {}: decide by RAFT.SLOTS TAKE or DISCARD first",
             present.orphaned
         ),
-        _ if present.has_foreign_keys() => "keys that a move has left are still being deleted: try again soon".into(),
+        _ if present.has_foreign_keys() => {
+            "keys that a move has left are still being deleted: try again soon".into()
+        }
         _ => return Ok(Moved { arrived: moved.intersection(&owned), departed: moved.difference(&owned) }),
     })
 }

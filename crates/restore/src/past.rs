@@ -5,17 +5,17 @@
 
 use crate::files::failed;
 use crate::history::{CancelCheck, PERIOD};
-use crate::ownership::{map_in, was_own, MAP_DATABASE};
+use crate::ownership::{MAP_DATABASE, map_in, was_own};
 use crate::platform::Stream;
 use crate::program::Program;
 use crate::records::Record;
 use crate::retries::Retries;
-use crate::stage::{is_kept, seal, SEAL_KEY};
+use crate::stage::{SEAL_KEY, is_kept, seal};
 use redisraft_frontend::keyspace::{Cursor, Scan};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{self, Map};
-use redisraft_resp::{encode_command, info_databases, info_field, parse_long_reply, Reply, ReplyEnd};
-use redisraft_storage::snapshot::{plain_compression, VALKEY_STREAM};
+use redisraft_resp::{Reply, ReplyEnd, encode_command, info_databases, info_field, parse_long_reply};
+use redisraft_storage::snapshot::{VALKEY_STREAM, plain_compression};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::AsRawFd;
@@ -88,14 +88,23 @@ impl Recipe {
     pub fn new(settings: &[Vec<u8>], modules: &Reply, code_address: usize) -> Recipe {
         let (names, loads): (Vec<_>, Vec<_>) = modules.elements().iter().filter_map(load_line).unzip();
         // A server does not start with a setting of a module that it does not load.
-        let is_wanted = |pair: &&[Vec<u8>]| {
+        let is_wanted = |pair: &&[Vec<u8>; 2]| {
             let module = pair[0].iter().position(|byte| *byte == b'.').map(|dot| &pair[0][..dot]);
             let is_loaded = |module: &[u8]| names.iter().any(|it| module.eq_ignore_ascii_case(it.as_bytes()));
             !pair[1].is_empty() && module.is_none_or(is_loaded)
         };
-        let lines = settings.chunks_exact(2).filter(is_wanted).map(<[_]>::to_vec).chain(loads).collect();
+        let lines = settings
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .filter(is_wanted)
+            .map(|pair| pair.to_vec())
+            .chain(loads)
+            .collect();
         let skips_errors = settings
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .any(|pair| pair[0] == b"raft.skip-failing-commands" && pair[1] == b"yes");
         Recipe { lines, program: Program::Own(code_address), skips_errors }
     }

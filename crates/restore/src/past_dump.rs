@@ -2,7 +2,7 @@
 //! `past.rs` executes the logged commands, and saves the result.
 
 use crate::maxmemory::Footprint;
-use crate::past::{self, PastServer, Recipe, Running, DUMP_FILE};
+use crate::past::{self, DUMP_FILE, PastServer, Recipe, Running};
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};

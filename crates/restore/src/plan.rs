@@ -65,7 +65,7 @@ impl LeaderInfo {
         else {
             return None;
         };
-        let sizes = sizes.chunks_exact(2).map(|pair| (pair[0] as u32, pair[1])).collect();
+        let sizes = sizes.as_chunks::<2>().0.iter().map(|pair| (pair[0] as u32, pair[1])).collect();
         Some(LeaderInfo {
             databases: databases as u32,
             sizes,
@@ -194,7 +194,9 @@ impl Difference {
         } else if self.extent == Extent::Writes {
             "with KEEP-LATER a swap can take back only a flush".into()
         } else if leader_info.stall_limit_ms != 0 && pause_ms > leader_info.stall_limit_ms {
-            format!("a swap would copy the later writes for about {pause_ms} ms: raise raft.main-stall-limit above that")
+            format!(
+                "a swap would copy the later writes for about {pause_ms} ms: raise raft.main-stall-limit above that"
+            )
         } else if !leader_info.can_swap || self.has_module_values {
             "a swap needs SWAPDB and FLUSHDB, the same number of databases on all nodes, and a dataset without search \
                  indexes and values of modules"
@@ -237,7 +239,9 @@ impl Difference {
         let all =
             if self.extent == Extent::Everything { "all" } else { "those that the mistake has changed" };
         let mut lines = vec![
-            pattern.map_or(format!("keys: {all}"), |pattern| format!("keys: those that match {}", shown(pattern))),
+            pattern.map_or(format!("keys: {all}"), |pattern| {
+                format!("keys: those that match {}", shown(pattern))
+            }),
             self.deleted.line("deleted"),
             self.overwritten.line("overwritten"),
             self.brought_back.line("brought back"),

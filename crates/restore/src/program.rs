@@ -41,7 +41,7 @@ fn own_command(address: usize, home: &Path) -> Result<Command, String> {
         Some((program, _)) if !program.exists() => {
             return Err(
                 "this server's program was replaced since a loader started it: ask another node".into()
-            )
+            );
         }
         Some((program, libraries)) => {
             // Only newer loaders can give a program another name.

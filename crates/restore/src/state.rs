@@ -128,7 +128,7 @@ impl<W> RestoreState<W> {
         match self.phase {
             Phase::Idle => return Err("there is no plan at this node".into()),
             Phase::Restoring(_) => {
-                return Err("the restore is confirmed: wait for its end, and undo it".into())
+                return Err("the restore is confirmed: wait for its end, and undo it".into());
             }
             _ => (self.phase, self.text) = (Phase::Idle, "The plan was cancelled.".into()),
         }

@@ -3,7 +3,7 @@
 //! `raft-undo-<port>/<id>.aof` is this node's newest snapshot and its entries up to the restore's transaction.
 //! `<id>.about` is written last: the checksum of that file, the time, and the receipt.
 
-use crate::files::{create_private, failed, Scratch, SpoolFile};
+use crate::files::{Scratch, SpoolFile, create_private, failed};
 use crate::history::{CancelCheck, OwnLog, Past};
 use crate::job::Restorer;
 use crate::moment::local;
@@ -87,7 +87,7 @@ impl Recorder {
                 let written = self.spool.write_commands(&kept);
                 match receipt {
                     Some(receipt) if receipt.is_done => {
-                        return Ok(UndoOutcome::Done(written.and_then(|()| self.keep(&receipt))))
+                        return Ok(UndoOutcome::Done(written.and_then(|()| self.keep(&receipt))));
                     }
                     Some(_) => return Ok(UndoOutcome::Abandoned),
                     None => written?,

@@ -159,10 +159,10 @@ impl Cluster {
     /// Lets time pass until there is a leader whose log all running nodes have applied, and returns its id.
     fn settle(&mut self) -> Result<NodeId, LogError> {
         loop {
-            if let Some((id, leader)) = self.nodes.iter().find(|(_, node)| node.raft.role() == Role::Leader) {
-                if self.nodes.values().all(|node| node.applied == leader.raft.last().index) {
-                    return Ok(*id);
-                }
+            if let Some((id, leader)) = self.nodes.iter().find(|(_, node)| node.raft.role() == Role::Leader)
+                && self.nodes.values().all(|node| node.applied == leader.raft.last().index)
+            {
+                return Ok(*id);
             }
             let deadlines = self.nodes.iter().map(|(id, node)| (node.raft.next_deadline_us(), *id));
             let (deadline_us, id) = deadlines.min().expect("a node runs");

@@ -5,16 +5,16 @@
 mod registry;
 mod replica;
 
+use crate::Seeds;
 use crate::errors::one_short_line;
 use crate::memory::within;
-use crate::Seeds;
-use redisraft_frontend::command_table::{reply_of, Class, CommandTable};
+use redisraft_frontend::command_table::{Class, CommandTable, reply_of};
 use redisraft_frontend::replay::vector_sets;
 use redisraft_frontend::scripts;
 use redisraft_introspection::sentinel::events::Event;
-use redisraft_introspection::sentinel::session::{Session, MAX_BUFFER_BYTES};
+use redisraft_introspection::sentinel::session::{MAX_BUFFER_BYTES, Session};
 use redisraft_introspection::sentinel::views::{Port, View};
-use redisraft_introspection::{cluster, Answer};
+use redisraft_introspection::{Answer, cluster};
 use redisraft_model::replies::tree::Tree;
 use redisraft_model::settings::Settings;
 use redisraft_model::status::{MemberStatus, State, Status};
@@ -132,7 +132,7 @@ fn logins(words: &[&[u8]]) {
 
 /// The module reads the words that a plan names, before the server has checked more than their number.
 fn results(words: &[&[u8]]) {
-    use redisraft_frontend::replay::results::{may_need_plan, Plan, Planner};
+    use redisraft_frontend::replay::results::{Plan, Planner, may_need_plan};
     use redisraft_frontend::slots::rules::Rule;
     let name = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     if let Some(breach) = Rule::of(&name).and_then(|rule| rule.breach(words)) {

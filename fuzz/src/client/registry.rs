@@ -1,7 +1,7 @@
 //! The requests that another server sends to the leader's registry.
 
-use redisraft_frontend::registry::{line_elsewhere, named_lines, Kind, Listing, Registry, Request};
-use redisraft_resp::{parse_long_reply, Reply};
+use redisraft_frontend::registry::{Kind, Listing, Registry, Request, line_elsewhere, named_lines};
+use redisraft_resp::{Reply, parse_long_reply};
 
 /// Checks that a request survives encoding and parsing, and that an answer is exactly one reply. Also checks that the
 /// registry forgets a report's subscriptions when the connection closes.

@@ -1,6 +1,6 @@
 //! The handshake of an external replica, at a server that asks for a password.
 
-use redisraft_replicas::handshake::{run, Connection, Wish};
+use redisraft_replicas::handshake::{Connection, Wish, run};
 use redisraft_resp::encode_command;
 use std::io::{self, ErrorKind, Read};
 

@@ -2,17 +2,17 @@
 
 mod steps;
 
-use crate::errors::one_short_line;
-use crate::input::{commands, encoded, words, Input};
-use crate::memory::within;
 use crate::Seeds;
-use redisraft_frontend::keyspace::dump::{fingerprint, is_same, is_time_series, registers};
+use crate::errors::one_short_line;
+use crate::input::{Input, commands, encoded, words};
+use crate::memory::within;
 use redisraft_frontend::keyspace::Scan;
+use redisraft_frontend::keyspace::dump::{fingerprint, is_same, is_time_series, registers};
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_resp::{effects, parse_reply};
+use redisraft_restore::RestoreCommand;
 use redisraft_restore::fuzz::{LeaderInfo, Mistake, Moment, Moved, Receipt, Record, Search, Until};
 use redisraft_restore::given_time::GivenTime;
-use redisraft_restore::RestoreCommand;
 
 /// A form, and then the words of an order, a time, records, a value, a reply, entries, or steps.
 pub fn check(data: &[u8]) {

@@ -1,15 +1,15 @@
 //! The steps of `RAFT.RESTORING`, from two clients, at a leader with a small dataset.
 
+use crate::Seeds;
 use crate::errors::one_short_line;
 use crate::input::{conversation, conversation_seed, encoded};
-use crate::Seeds;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_model::shared_config::CheckedRights;
 use redisraft_model::status::{MemberStatus, Status};
-use redisraft_net::{proof, PeerIdentity};
+use redisraft_net::{PeerIdentity, proof};
 use redisraft_resp::Reply;
-use redisraft_restore::auth::{forwarded_session, Claim, RestoreAuth, Situation, Verdict};
-use redisraft_restore::stage::{is_kept, seal, Caller, Dataset, Stage, Value, Written, SEAL_KEY};
+use redisraft_restore::auth::{Claim, RestoreAuth, Situation, Verdict, forwarded_session};
+use redisraft_restore::stage::{Caller, Dataset, SEAL_KEY, Stage, Value, Written, is_kept, seal};
 use redisraft_restore::step::Step;
 use redisraft_text::glob;
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ impl LocalRedis for Leader {
         match *words {
             [b"RESTORE", _, _, b"bad", ..] => return Err("ERR Bad data format".into()),
             [b"RESTORE", key, _, _, b"ABSTTL"] if self.0.contains_key(&(database, key.into())) => {
-                return Err("BUSYKEY".into())
+                return Err("BUSYKEY".into());
             }
             [b"RESTORE", key, expiry, dump, ..] => {
                 _ = self.0.insert((database, key.into()), (dump.into(), number(expiry)))

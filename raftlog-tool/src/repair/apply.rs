@@ -12,12 +12,12 @@
 use std::path::{Path, PathBuf};
 
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
-use redisraft_storage::log::meta::{self, Meta, META_NAME};
+use redisraft_storage::log::meta::{self, META_NAME, Meta};
 use redisraft_storage::log::segment::index_path;
 use redisraft_storage::log::{LogError, Reader};
 
 use super::files;
-use super::plan::{index_of, Action, Cut};
+use super::plan::{Action, Cut, index_of};
 use crate::failure::Failure;
 
 /// Carries out the planned actions. Returns the directory with the original files.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
-use redisraft_storage::log::segment::{parse_file_name, temporary_path, FileName};
+use redisraft_storage::log::segment::{FileName, parse_file_name, temporary_path};
 
 use crate::failure::Failure;
 

@@ -10,14 +10,14 @@ mod plan;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use redisraft_storage::log::{shell_word, LogError, Reader};
+use redisraft_storage::log::{LogError, Reader, shell_word};
 use serde::Serialize;
 
 use crate::cli::{RepairArguments, ReportFormat};
-use crate::failure::{Failure, CLEAN, DAMAGE, LOSS};
+use crate::failure::{CLEAN, DAMAGE, Failure, LOSS};
 use crate::lock;
 use crate::object::SCHEMA;
-use crate::text::{self, file_name, Output};
+use crate::text::{self, Output, file_name};
 use plan::{Action, Assessment};
 
 /// The final report.

@@ -5,20 +5,20 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use redisraft_model::cluster::members::Members;
-use redisraft_storage::log::index_file::{self, encode_header, FrameBuilder, IndexEntry};
+use redisraft_storage::log::index_file::{self, FrameBuilder, IndexEntry, encode_header};
 use redisraft_storage::log::meta::Meta;
-use redisraft_storage::log::record::{record_bytes, RecordType};
+use redisraft_storage::log::record::{RecordType, record_bytes};
 use redisraft_storage::log::segment::{
-    index_path, parse_file_name, segment_path, FileName, HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES,
+    FileName, HeaderState, SEGMENT_HEADER_BYTES, SegmentHeader, index_path, parse_file_name, segment_path,
 };
-use redisraft_storage::log::{shell_word, LogError, ReadRecord, Reader, Rewrite, ScanEnd, Torn};
+use redisraft_storage::log::{LogError, ReadRecord, Reader, Rewrite, ScanEnd, Torn, shell_word};
 use serde::Serialize;
 
 use super::files;
 use crate::cli::RepairArguments;
 use crate::failure::Failure;
-use crate::snapshots::{next_depth, Meeting, Snapshots};
-use crate::source::{SegmentOffset, HOLE_ADVICE};
+use crate::snapshots::{Meeting, Snapshots, next_depth};
+use crate::source::{HOLE_ADVICE, SegmentOffset};
 
 /// The state in which the log was found.
 pub struct Assessment {
@@ -253,7 +253,7 @@ impl Assessment {
                 return Err(Failure::Usage(format!(
                     "{shown} ends at entry {}: there is nothing to cut at {index}",
                     self.last_index
-                )))
+                )));
             }
         };
         let moved = moved(directory, segment, offset == 0 && segment > meta.first_sequence)?;

@@ -52,8 +52,10 @@ fn a_backup_directory_is_listed_searched_and_exported() {
     assert!(lines(&found).len() == 1 && found.starts_with("14 term 1"), "{found}");
     let exported = tool(&["export", "--until", "@1700000002", directory]).stdout;
     assert_eq!(exported, [std::fs::read(backup).expect("read"), effects(&["SET k first"])].concat());
-    assert!(complaint(2, &["export", "--until", "@1700000003", directory])
-        .contains("they cover 2023-11-14T22:13:21Z"));
+    assert!(
+        complaint(2, &["export", "--until", "@1700000003", directory])
+            .contains("they cover 2023-11-14T22:13:21Z")
+    );
     assert!(
         complaint(2, &["export", "--all", "--from", "11", directory]).contains("leave --base and --from out")
     );
@@ -90,7 +92,9 @@ fn damaged_backups_and_those_of_several_clusters_are_not_exported() {
         report.contains("-10.rdb is damaged") && report.contains("entry 14 has a wrong checksum"),
         "{report}"
     );
-    assert!(complaint(1, &["export", "--all", folder.to_str().expect("text")]).contains("-10.rdb is damaged"));
+    assert!(
+        complaint(1, &["export", "--all", folder.to_str().expect("text")]).contains("-10.rdb is damaged")
+    );
 }
 
 /// A copy of the backups that release 0.3.0 has left, and its files: two dumps, and four files of entries.

@@ -82,7 +82,7 @@ fn many_entries_are_compared_to_the_last() {
 fn logs_of_two_clusters_are_not_compared() {
     let (left, right) = pair(&[], &[]);
     change(&right.file("META"), |bytes| {
-        for block in bytes.chunks_exact_mut(4096) {
+        for block in bytes.as_chunks_mut::<4096>().0 {
             block[24] = b'd';
             let mut hasher = crc32fast::Hasher::new();
             hasher.update(&block[..12]);

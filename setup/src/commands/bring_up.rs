@@ -4,18 +4,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use redisraft_resp::{info_field, Reply};
+use redisraft_resp::{Reply, info_field};
 
 use crate::address::{self, Address};
-use crate::cli::{StartArguments, PAGE};
-use crate::connection::{reach, Connection, Failure};
+use crate::cli::{PAGE, StartArguments};
+use crate::connection::{Connection, Failure, reach};
 use crate::files::node::{self, Node};
 use crate::files::plan::Plan;
 use crate::machine::layout::Layout;
 use crate::machine::plain_server::{self, PlainServer};
 use crate::machine::service::Service;
 use crate::machine::{advice, ports};
-use crate::{note, Result};
+use crate::{Result, note};
 
 /// How long the other nodes may take to link with a new one.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -68,14 +68,14 @@ impl Start {
         service: &mut Service,
         arguments: &StartArguments,
     ) -> Result<bool> {
-        if let Start::Fresh(server) = self {
-            if let Some(address) = server.address() {
-                let state = if server.data.is_some() { "keeps its data" } else { "is empty" };
-                note(&format!(
-                    "The {}-server at {address} {state}. It is restarted, and becomes the node.",
-                    layout.product
-                ));
-            }
+        if let Start::Fresh(server) = self
+            && let Some(address) = server.address()
+        {
+            let state = if server.data.is_some() { "keeps its data" } else { "is empty" };
+            note(&format!(
+                "The {}-server at {address} {state}. It is restarted, and becomes the node.",
+                layout.product
+            ));
         }
         if arguments.dry_run {
             let command = (!matches!(self, Start::Running)).then(|| service.start_line());

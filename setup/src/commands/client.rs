@@ -8,7 +8,7 @@ use crate::files::gateway::Gateway;
 use crate::files::node::{self, Node};
 use crate::machine::layout::Layout;
 use crate::machine::programs;
-use crate::{note, Result};
+use crate::{Result, note};
 
 pub fn run(layout: &Layout, arguments: &[OsString]) -> Result<()> {
     let client = programs::find_client(layout)?;

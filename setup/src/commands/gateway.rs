@@ -5,15 +5,15 @@ use std::net::Ipv4Addr;
 use super::members;
 use crate::address::{self, Address};
 use crate::cli::GatewayArguments;
-use crate::connection::{reach, Connection};
+use crate::connection::{Connection, reach};
 use crate::files::gateway::{self, Configured, Gateway};
 use crate::files::plan::Plan;
-use crate::machine::layout::{for_shell, Layout};
+use crate::machine::layout::{Layout, for_shell};
 use crate::machine::ports;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::token::GatewayToken;
-use crate::{note, say, Result};
+use crate::{Result, note, say};
 
 pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
     let token = GatewayToken::read(&arguments.token.words)?;

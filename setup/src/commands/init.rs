@@ -11,16 +11,16 @@ use super::bring_up::{self, LocalData, Start};
 use super::members;
 use crate::address::{self, Address};
 use crate::certificates::Authority;
-use crate::cli::{InitArguments, ADD_NODE_PAGE, PAGE};
-use crate::connection::{reach, Connection, Login};
+use crate::cli::{ADD_NODE_PAGE, InitArguments, PAGE};
+use crate::connection::{Connection, Login, reach};
 use crate::files::node::{self, Node};
 use crate::files::plan::{Access, Plan};
 use crate::machine::advice;
-use crate::machine::layout::{for_shell, Layout};
+use crate::machine::layout::{Layout, for_shell};
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::token::NodeToken;
-use crate::{files, note, random_word, say, Result};
+use crate::{Result, files, note, random_word, say};
 
 pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let seeds = Address::parse_list(&arguments.hosts.join(" "))?;
@@ -35,7 +35,7 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
             return Err(format!(
                 "this machine's cluster exists, so nothing is restored. If an earlier run has restored it, leave out \
                  --from. Otherwise see \"Start again\" in {PAGE}"
-            ))
+            ));
         }
         Some(path) => check_source(layout, path)?,
         // An interrupted restore must not become an empty cluster.
@@ -134,7 +134,7 @@ fn new_node(seeds: Vec<Address>, beside: Option<NodeToken>, arguments: &InitArgu
         arguments.name.clone().map_or_else(|| random_word(3).map(|word| format!("raft-{word}")), Ok)?;
     let cluster = match beside {
         Some(other) if other.name == name => {
-            return Err(format!("--name {name} is the name of the other cluster"))
+            return Err(format!("--name {name} is the name of the other cluster"));
         }
         Some(other) => NodeToken { name, seeds, has_cluster_clients: true, ..other },
         None => NodeToken {

@@ -11,7 +11,7 @@ use crate::machine::layout::Layout;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::token::NodeToken;
-use crate::{note, Result};
+use crate::{Result, note};
 
 pub fn run(layout: &Layout, arguments: &JoinArguments) -> Result<()> {
     let token = NodeToken::read(&arguments.token.words)?;

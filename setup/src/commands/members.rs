@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use redisraft_resp::Reply;
 use rustls::pki_types::CertificateDer;
 
-use crate::address::Address;
-use crate::connection::{reach, Connection, Failure, Login};
 use crate::Result;
+use crate::address::Address;
+use crate::connection::{Connection, Failure, Login, reach};
 
 /// From this difference on, the members report a clock as wrong.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(2);
@@ -38,7 +38,9 @@ pub fn ask_seeds<T>(
     }
     let cure = match is_outdated {
         true => "The token is outdated, or of another cluster: have a node print a new one.",
-        false => "Make sure that a node runs, that the names resolve here, and that no firewall closes those ports.",
+        false => {
+            "Make sure that a node runs, that the names resolve here, and that no firewall closes those ports."
+        }
     };
     Err(format!("no node of the token's cluster can be used:{failures}\n{cure}"))
 }

@@ -4,7 +4,7 @@ use crate::connection::{Connection, Failure};
 use crate::files::node::{self, Node};
 use crate::files::plan::Plan;
 use crate::machine::layout::Layout;
-use crate::{note, Result};
+use crate::{Result, note};
 
 pub fn run(layout: &Layout, is_dry_run: bool) -> Result<()> {
     let node = Node::require(layout)?;

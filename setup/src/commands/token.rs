@@ -1,17 +1,17 @@
 //! `redis-raft token`: makes a token from this node's files, and creates the users of a gateway's token.
 
 use hmac::{Hmac, KeyInit, Mac};
-use redisraft_resp::{info_field, Reply};
+use redisraft_resp::{Reply, info_field};
 use sha2::Sha256;
 
 use super::members;
 use crate::address;
-use crate::cli::{TokenArguments, TOKENS_PAGE};
+use crate::cli::{TOKENS_PAGE, TokenArguments};
 use crate::connection::{Connection, Failure, Login};
 use crate::files::node::Node;
 use crate::machine::layout::Layout;
 use crate::token::GatewayToken;
-use crate::{note, random_word, say, Result};
+use crate::{Result, note, random_word, say};
 
 const GATEWAY_RIGHTS: [&str; 2] = ["-@all", "+raft.tap"];
 /// All keys and all commands but an administrator's. Job queues list their workers by `CLIENT LIST`.
@@ -59,7 +59,7 @@ fn gateway_token(
         None if users.iter().any(|name| name == user) => {
             return Err(format!(
                 "the user {user} exists, and belongs to no token: choose another name with --user"
-            ))
+            ));
         }
         None => prefix + &random_word(SALT_BYTES)?,
     };

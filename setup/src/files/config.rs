@@ -85,7 +85,9 @@ fn included(pattern: &Path) -> Option<Vec<std::path::PathBuf>> {
 }
 
 fn unclear(line: &Line) -> String {
-    format!("{line}: cannot tell which files this includes. Write an absolute path, with a pattern only in its last part")
+    format!(
+        "{line}: cannot tell which files this includes. Write an absolute path, with a pattern only in its last part"
+    )
 }
 
 /// Writes `value` as one word of a configuration.

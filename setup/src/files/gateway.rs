@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use super::config::{quoted, with_setting, Config};
+use super::config::{Config, quoted, with_setting};
 use super::plan::{Access, Plan};
 use super::read;
+use crate::Result;
 use crate::address::{self, Address};
 use crate::certificates::{self, Identity};
 use crate::connection::{Connection, Failure, Login};
 use crate::machine::layout::Layout;
 use crate::token::GatewayToken;
-use crate::Result;
 
 /// Not 6379, so that a program cannot reach Debian's plain Redis while the gateway is down.
 pub const DEFAULT_PORT: u16 = 6390;

@@ -3,16 +3,16 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::config::{quoted, with_setting, Config};
+use super::config::{Config, quoted, with_setting};
 use super::plan::{Access, Plan};
 use super::read;
+use crate::Result;
 use crate::address::{self, Address, DEFAULT_PORT};
 use crate::certificates::{self, Authority, Identity};
 use crate::cli::{PAGE, PASSWORD_PAGE};
 use crate::connection::{Connection, Failure, Login};
 use crate::machine::layout::Layout;
 use crate::token::NodeToken;
-use crate::Result;
 
 const REPLICATION_PORT: u16 = 6380;
 

@@ -2,11 +2,11 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{fchown, DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::machine::layout::Layout;
-use crate::{note, say, Result};
+use crate::{Result, note, say};
 
 /// Who may read a file.
 #[derive(Clone, Copy)]

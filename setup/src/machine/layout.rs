@@ -1,8 +1,8 @@
 //! Where the files are: in the places of Debian's package of the server, or all in one directory.
 
-use std::path::{absolute, Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 
-use nix::unistd::{geteuid, User};
+use nix::unistd::{User, geteuid};
 
 use crate::Result;
 

@@ -8,11 +8,11 @@ use redisraft_resp::{info_databases, info_field};
 use redisraft_storage::snapshot::DumpHead;
 
 use super::layout::Layout;
+use crate::Result;
 use crate::address::{Address, DEFAULT_PORT};
 use crate::cli::PAGE;
 use crate::connection::{Connection, Failure, Login};
 use crate::files::config::Config;
-use crate::Result;
 
 /// What the server of the main configuration holds.
 pub struct PlainServer {
@@ -61,9 +61,9 @@ impl PlainServer {
             Err(Failure::Unreachable(_)) => return Ok(()),
             Err(failure) => {
                 return Err(format!(
-                "cannot tell whether the server at {address} has data, because it {failure}. Stop it, and \
+                    "cannot tell whether the server at {address} has data, because it {failure}. Stop it, and \
                      repeat this command"
-            ))
+                ));
             }
         };
         if info_field(&info, "config_file").is_none_or(|file| Path::new(file) != layout.main_config) {
@@ -134,10 +134,10 @@ fn data_on_disk(directory: &Path, dump: &Path) -> Result<Option<String>> {
     let mut head = Vec::new();
     match File::open(dump).and_then(|file| file.take(4096).read_to_end(&mut head)) {
         Ok(_) if DumpHead::parse(&head).is_none_or(|head| !head.is_empty) => {
-            return Ok(Some(format!("the dump {}", dump.display())))
+            return Ok(Some(format!("the dump {}", dump.display())));
         }
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            return Err(format!("{}: {error}", dump.display()))
+            return Err(format!("{}: {error}", dump.display()));
         }
         _ => {}
     }

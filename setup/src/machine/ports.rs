@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 
-use crate::address::Address;
 use crate::Result;
+use crate::address::Address;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -23,11 +23,7 @@ pub fn listening_ips(own: &Address, seeds: &[Address]) -> Vec<IpAddr> {
     let mut all = Vec::new();
     all.extend((!others.is_empty()).then_some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
     all.extend(others.iter().any(IpAddr::is_ipv6).then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)));
-    if all.is_empty() {
-        loopback
-    } else {
-        all
-    }
+    if all.is_empty() { loopback } else { all }
 }
 
 /// Fails if another program listens on `port` at one of `ips`.
@@ -37,9 +33,9 @@ pub fn check_free(ips: &[IpAddr], port: u16, other_cure: &str) -> Result<()> {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 return Err(format!(
-                "port {port} is in use on {ip}. Stop the program that `ss -ltnp 'sport = {port}'` names, or \
+                    "port {port} is in use on {ip}. Stop the program that `ss -ltnp 'sport = {port}'` names, or \
                      {other_cure}"
-            ))
+                ));
             }
             Err(error) => return Err(format!("cannot listen on port {port} of {ip}: {error}; {other_cure}")),
         }

@@ -1,7 +1,7 @@
 //! Finds the server, its client and the module, and checks that the server can run a node.
 
 use std::env;
-use std::path::{absolute, Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, Stdio};
 
 use redisraft_model::server::version::Server;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::layout::{for_shell, Layout};
-use crate::{note, Result};
+use super::layout::{Layout, for_shell};
+use crate::{Result, note};
 
 const POLL: Duration = Duration::from_millis(100);
 /// The reasons for waiting are shown after this time.

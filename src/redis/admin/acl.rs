@@ -2,7 +2,7 @@
 //! users are shared.
 
 use crate::redis::acl;
-use crate::redis::admin::{audit, rights, Admin};
+use crate::redis::admin::{Admin, audit, rights};
 use crate::redis::config::{protected_mode, saved_files};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, How, Str};

@@ -1,7 +1,7 @@
 //! Records the user and the address of the clients that flush or swap databases, or administer the cluster.
 
-use crate::redis::admin::{restoring, Admin};
-use crate::redis::sys::api::{self, users, Ctx, Locked, Str};
+use crate::redis::admin::{Admin, restoring};
+use crate::redis::sys::api::{self, Ctx, Locked, Str, users};
 use crate::redis::sys::internals::{marks, sender};
 use redisraft_admin::audit::{self, Repeats};
 use redisraft_model::records::authors;

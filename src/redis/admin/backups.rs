@@ -1,6 +1,6 @@
 //! `RAFT.BACKUP`.
 
-use crate::redis::admin::{groups, replies, requests, Admin};
+use crate::redis::admin::{Admin, groups, replies, requests};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use redisraft_groups::admin::{AdminCommand, GroupRequest};

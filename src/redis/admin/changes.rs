@@ -1,9 +1,9 @@
 //! `RAFT.CHANGES` and `RAFT.TAP`: blocks each reader until the raft thread has its answer.
 
 use crate::redis::acl;
-use crate::redis::admin::{logins, replies, requests, Admin};
+use crate::redis::admin::{Admin, logins, replies, requests};
 use crate::redis::clients::readers::{self, Reader};
-use crate::redis::clients::{description, Serving};
+use crate::redis::clients::{Serving, description};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use redisraft_admin::changes;

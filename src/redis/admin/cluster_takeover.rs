@@ -1,13 +1,13 @@
 //! `RAFT.CLUSTER TAKEOVER`: a new node's answers to the coordinator of `groups/takeover/`.
 
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{founding, import, Admin};
+use crate::redis::admin::{Admin, founding, import};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{info, Ctx, Done};
+use crate::redis::sys::api::{Ctx, Done, info};
 use redisraft_config::removed_commands::Feature;
-use redisraft_frontend::slots::{Map, DATABASE, KEY};
+use redisraft_frontend::slots::{DATABASE, KEY, Map};
 use redisraft_groups::steps::check_dataset;
-use redisraft_groups::takeover::{is_first, old_master, Access, Phase, TakeoverStep};
+use redisraft_groups::takeover::{Access, Phase, TakeoverStep, is_first, old_master};
 use redisraft_model::status::State;
 use redisraft_resp::Part;
 

@@ -1,6 +1,6 @@
 //! `RAFT.DEBUG`.
 
-use crate::redis::admin::{requests, rights, Admin};
+use crate::redis::admin::{Admin, requests, rights};
 use crate::redis::clients::{calls, data};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::symbols;

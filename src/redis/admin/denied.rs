@@ -1,12 +1,12 @@
 //! `RAFT.DENIED <command>`: the wrapper of what the server must not run. The module refuses it, or does it in its own way.
 
-use crate::redis::admin::{import, reload, Admin};
+use crate::redis::admin::{Admin, import, reload};
 use crate::redis::clients::{listeners, transactions};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::sender;
 use redisraft_frontend::clients::listeners::{begins_to_listen, needs_the_log};
-use redisraft_frontend::dispatch::refusals::{denial, denial_of_sync, GROUP_HAS_LEFT};
+use redisraft_frontend::dispatch::refusals::{GROUP_HAS_LEFT, denial, denial_of_sync};
 use redisraft_frontend::scripts::begins_debugging;
 use redisraft_model::replies::errors::REMOVED;
 

@@ -1,6 +1,6 @@
 //! The data that a server has before it is in a cluster: in memory, and in files that it has not loaded.
 
-use crate::redis::sys::api::{info, Ctx};
+use crate::redis::sys::api::{Ctx, info};
 use redisraft_machine::existing_data::{self, LoadedDump, Places};
 use redisraft_model::shared_config::Change;
 use redisraft_resp::info_databases;

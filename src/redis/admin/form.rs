@@ -5,8 +5,8 @@
 
 use crate::redis::acl;
 use crate::redis::admin::requests::SUBSCRIBED;
-use crate::redis::admin::{cluster_takeover, init_from, Admin};
-use crate::redis::sys::api::{self, timers, Ctx, Done, OwnedStr};
+use crate::redis::admin::{Admin, cluster_takeover, init_from};
+use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, timers};
 use crate::redis::sys::internals::placeholder::LonePlaceholder;
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;

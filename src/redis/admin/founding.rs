@@ -4,7 +4,7 @@
 //! dataset still equals the dump when that has become the first snapshot.
 
 use crate::redis::admin::Admin;
-use crate::redis::sys::api::{info, timers, Ctx};
+use crate::redis::sys::api::{Ctx, info, timers};
 use redisraft_frontend::roles::Host;
 use redisraft_model::bridge::{Answer, RequestId};
 use redisraft_model::status::State;

@@ -1,6 +1,6 @@
 //! Joins `frontend/shared_config/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
 
-use crate::redis::admin::{logins, replies, requests, Admin};
+use crate::redis::admin::{Admin, logins, replies, requests};
 use crate::redis::clients::long_replies;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};

@@ -3,8 +3,8 @@
 use crate::redis::acl;
 use crate::redis::admin::requests::{self, LONG_MS};
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{form, group_users, replies, Admin};
-use crate::redis::clients::{long_replies, redirect, slots, Serving};
+use crate::redis::admin::{Admin, form, group_users, replies};
+use crate::redis::clients::{Serving, long_replies, redirect, slots};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, Str};
@@ -17,7 +17,7 @@ use redisraft_groups::metadata::GroupMetadata;
 use redisraft_groups::points::PointStep;
 use redisraft_groups::settings;
 use redisraft_groups::step::{FormStep, Step};
-use redisraft_groups::steps::{Context, GroupServer, Steps, NO_GROUP};
+use redisraft_groups::steps::{Context, GroupServer, NO_GROUP, Steps};
 use redisraft_groups::workers::GroupWorkers;
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft_model::replies::errors::NO_CLUSTER;
@@ -131,10 +131,10 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     match words[..] {
         _ if !serving.gate.leads() => return send_on(ctx, serving),
         _ if !serving.can_write() || !ctx.can_block() => {
-            return ctx.reply_error("TRYAGAIN the leader cannot write now")
+            return ctx.reply_error("TRYAGAIN the leader cannot write now");
         }
         [_, verb] if is_own && Step::decode(&[verb]) == Ok(Step::Need) => {
-            return requests::ask(ctx, state, AdminRequest::NeedGroups)
+            return requests::ask(ctx, state, AdminRequest::NeedGroups);
         }
         [_, b"POINT", ref rest @ ..] if serving.slots.is_group() => {
             if let Some(request) = PointStep::decode(rest).ok().and_then(|step| step.request()) {

@@ -4,12 +4,12 @@
 //! The source is asked on the main thread. That delays no writer, because a server outside any cluster takes no writes.
 
 use crate::redis::acl;
-use crate::redis::admin::{founding, Admin};
+use crate::redis::admin::{Admin, founding};
 use crate::redis::clients::send_away;
 use crate::redis::config::{server_settings, tls};
-use crate::redis::sys::api::{info, replicated_errors, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, info, replicated_errors};
 use redisraft_admin::import::{Completeness, Host, Position, Source};
-use redisraft_model::cluster::address::{without_password, HostPort};
+use redisraft_model::cluster::address::{HostPort, without_password};
 use redisraft_model::replies::errors::LOADING;
 use redisraft_model::server::capabilities::Capabilities;
 use redisraft_model::time::clock;
@@ -259,10 +259,10 @@ impl Remote {
     }
 
     pub fn setting(&self, name: &str) -> Result<String, String> {
-        if let Reply::Array(parts) = self.call(&["CONFIG", "GET", name])? {
-            if let [_, Reply::Bulk(value)] = &parts[..] {
-                return Ok(String::from_utf8_lossy(value).into_owned());
-            }
+        if let Reply::Array(parts) = self.call(&["CONFIG", "GET", name])?
+            && let [_, Reply::Bulk(value)] = &parts[..]
+        {
+            return Ok(String::from_utf8_lossy(value).into_owned());
         }
         Err(format!("{} has no setting {name}", self.address))
     }

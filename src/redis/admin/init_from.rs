@@ -3,9 +3,9 @@
 //! The work is cancelled if the client disconnects. While the client waits, the node does not join its seeds.
 
 use crate::redis::acl;
-use crate::redis::admin::{replies, requests, restore, Admin};
+use crate::redis::admin::{Admin, replies, requests, restore};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{timers, Ctx, Done, OwnedStr};
+use crate::redis::sys::api::{Ctx, Done, OwnedStr, timers};
 use crate::redis::sys::process::child;
 use redisraft_admin::founding::ID_OF_GROUP;
 use redisraft_admin::membership::Refusal;
@@ -24,8 +24,7 @@ const LOG_PERIOD: Duration = Duration::from_secs(5);
 const TIMEOUT_MS: u64 = 7 * 24 * 3_600_000;
 const CLIENT_LEFT: &str = "its client has left";
 const UNPOISONED: &str = "no holder of this lock can panic";
-const NO_RIGHT: &str =
-    "NOPERM RAFT.CLUSTER INIT FROM needs the rights to RAFT.RESTORE, to all keys, to ACL SETUSER \
+const NO_RIGHT: &str = "NOPERM RAFT.CLUSTER INIT FROM needs the rights to RAFT.RESTORE, to all keys, to ACL SETUSER \
                         and to CONFIG SET";
 
 struct Running {

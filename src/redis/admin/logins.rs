@@ -1,18 +1,18 @@
 //! Tells `frontend/shared_config/logins.rs` what the server's clients do, and carries its verdicts out.
 
-use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::Admin;
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{self, client_list, timers, Ctx, OwnedStr, Str};
+use crate::redis::sys::api::{self, Ctx, OwnedStr, Str, client_list, timers};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::client_list::Client;
 use redisraft_frontend::gateways;
-use redisraft_frontend::shared_config::logins::{Attempt, Connections};
 use redisraft_frontend::shared_config::Local;
+use redisraft_frontend::shared_config::logins::{Attempt, Connections};
 use redisraft_model::bridge::{Answer, RequestId, ToNode};
 use redisraft_model::shared_config::{Change, FromServer, Word};
 use std::cell::RefCell;

@@ -2,17 +2,17 @@
 
 use super::requests::{GRACE_MS, LONG_MS, SUBSCRIBED};
 use crate::redis::admin::{
-    cluster_takeover, existing_data, founding, init_from, relocation, replies, requests, rights, Admin,
+    Admin, cluster_takeover, existing_data, founding, init_from, relocation, replies, requests, rights,
 };
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{self, info, Ctx, Done, Str};
-use redisraft_admin::founding::{check_init, check_init_from, check_join, Beginning, Host};
-use redisraft_admin::membership::{for_leader, Addition, Init, Invitation, Join, Refusal};
+use crate::redis::sys::api::{self, Ctx, Done, Str, info};
+use redisraft_admin::founding::{Beginning, Host, check_init, check_init_from, check_join};
+use redisraft_admin::membership::{Addition, Init, Invitation, Join, Refusal, for_leader};
 use redisraft_admin::relocation::NO_MEMBER;
 use redisraft_frontend::shared_config::rights::Act;
 use redisraft_frontend::slots;
-use redisraft_introspection::status::names::Name;
 use redisraft_introspection::status::Overview;
+use redisraft_introspection::status::names::Name;
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode, ToRuntime};
 use redisraft_model::cluster::location::Location;
 use redisraft_model::replies::errors::NO_LEADER;
@@ -199,12 +199,13 @@ fn add_node(
     let addition = Addition::parse(arguments, invitation)?;
     // Without a leader, fail at once with the cause. The joining node retries, and shows that cause meanwhile.
     let status = state.serving.bridge.status();
-    if invitation.is_some() && status.heard_leader().is_none() {
-        if let Some(cause) = Overview::of(&status).cause_of_outage() {
-            return Err(Refusal::Error(format!(
-                "{NO_LEADER}: {cause}. RAFT.STATUS at that member says what to do"
-            )));
-        }
+    if invitation.is_some()
+        && status.heard_leader().is_none()
+        && let Some(cause) = Overview::of(&status).cause_of_outage()
+    {
+        return Err(Refusal::Error(format!(
+            "{NO_LEADER}: {cause}. RAFT.STATUS at that member says what to do"
+        )));
     }
     let timeout_ms = module_settings::current().join_timeout_ms;
     Ok(rights::issue(ctx, state, Act::AsLeader, reply, timeout_ms, |request_id| addition.request(request_id)))

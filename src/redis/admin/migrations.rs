@@ -1,10 +1,10 @@
 //! `CLUSTER MIGRATESLOTS` and its like. The filter puts `RAFT.SLOTS` before them, so they need the right to that, and also
 //! work on a server that does not know them.
 
-use crate::redis::admin::{groups, replies, Admin};
+use crate::redis::admin::{Admin, groups, replies};
 use crate::redis::sys::api::{Ctx, Done, Str};
-use redisraft_frontend::slots::migrations::{translate, Success, Translation};
 use redisraft_frontend::slots::Map;
+use redisraft_frontend::slots::migrations::{Success, Translation, translate};
 use redisraft_model::bridge::Answer;
 
 /// `RAFT.SLOTS`.

@@ -4,7 +4,7 @@
 //! and leads on. The caller cannot stay blocked while its server is a replica: it has its reply, but is pinned at the gate until the end.
 
 use crate::redis::acl;
-use crate::redis::admin::{replies, requests, Admin};
+use crate::redis::admin::{Admin, replies, requests};
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx, Done, Str};
 use crate::redis::sys::output::Pinned;

@@ -1,11 +1,11 @@
 //! `RAFT.CLUSTER RELOCATE`: runs the survey of `admin/relocation.rs` on a thread, which passes the result to the node.
 
 use crate::redis::acl;
-use crate::redis::admin::{replies, requests, rights, Admin};
+use crate::redis::admin::{Admin, replies, requests, rights};
 use crate::redis::config::{module_settings, tls};
 use crate::redis::sys::api::{Ctx, Done, OwnedStr};
 use redisraft_admin::membership::Refusal;
-use redisraft_admin::relocation::{check_is_needed, Relocate};
+use redisraft_admin::relocation::{Relocate, check_is_needed};
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft_model::cluster::location::Location;
 use redisraft_net::client::Client;

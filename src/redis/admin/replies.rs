@@ -3,7 +3,7 @@
 
 use crate::redis::sys::api::{Ctx, Done};
 use redisraft_model::bridge::Answer;
-use redisraft_model::replies::errors::{moved, LOADING, NO_LEADER};
+use redisraft_model::replies::errors::{LOADING, NO_LEADER, moved};
 use redisraft_model::replies::tree::Tree;
 use redisraft_resp::Part;
 

@@ -2,9 +2,9 @@
 //! continuation takes it, or else it is the reply to the client that the request has blocked.
 
 use crate::redis::admin::replies::Reply;
-use crate::redis::admin::{replies, Admin};
+use crate::redis::admin::{Admin, replies};
 use crate::redis::sys::api::blocked::Blocked;
-use crate::redis::sys::api::{timers, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, timers};
 use redisraft_frontend::dispatch::routing;
 use redisraft_frontend::roles;
 use redisraft_model::bridge::{AdminRequest, Answer, RequestId, ToNode, ToRaft};

@@ -2,10 +2,10 @@
 
 use crate::redis::acl;
 use crate::redis::admin::requests::{self, LONG_MS};
-use crate::redis::admin::{logins, replies, rights, Admin};
+use crate::redis::admin::{Admin, logins, replies, rights};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{timers, Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str, timers};
 use crate::redis::sys::internals::symbols;
 use redisraft_frontend::dispatch::refusals::lack_of_dataset;
 use redisraft_model::bridge::{Answer, RequestId};
@@ -13,7 +13,7 @@ use redisraft_model::replies::errors::NO_CLUSTER;
 use redisraft_model::shared_config::CheckedRights;
 use redisraft_resp::{Part, Reply};
 use redisraft_restore::auth::rights_probe;
-use redisraft_restore::{Local, Recipe, RestoreCommand, COPIED_SETTINGS};
+use redisraft_restore::{COPIED_SETTINGS, Local, Recipe, RestoreCommand};
 use std::time::Duration;
 
 const SHARING_POLL: Duration = Duration::from_millis(10);

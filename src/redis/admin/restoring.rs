@@ -1,18 +1,18 @@
 //! `RAFT.RESTORING`: joins `crates/restore/src/auth.rs` and `crates/restore/src/stage/` to the leader's server.
 
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{restore, Admin};
+use crate::redis::admin::{Admin, restore};
 use crate::redis::clients::long_replies;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::ModuleUser;
-use crate::redis::sys::api::{timers, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, timers};
 use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::symbols::is_connected;
 use redisraft_frontend::gate::Shows;
 use redisraft_model::status::Status;
 use redisraft_model::time::clock;
-use redisraft_restore::auth::{RestoreAuth, Situation, Verdict, OWN};
-use redisraft_restore::stage::{seal, Caller, Dataset, Stage, Watch, Written, SEAL_KEY};
+use redisraft_restore::auth::{OWN, RestoreAuth, Situation, Verdict};
+use redisraft_restore::stage::{Caller, Dataset, SEAL_KEY, Stage, Watch, Written, seal};
 use redisraft_restore::step::{Scope, Step};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;

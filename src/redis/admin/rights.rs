@@ -2,9 +2,9 @@
 
 use crate::redis::admin::replies::Reply;
 use crate::redis::admin::requests::{self, LONG_MS};
-use crate::redis::admin::{logins, replies, Admin};
+use crate::redis::admin::{Admin, logins, replies};
 use crate::redis::sys::api::{Ctx, Done, Str};
-use redisraft_frontend::shared_config::rights::{self, Act, Verdict, CHANGED};
+use redisraft_frontend::shared_config::rights::{self, Act, CHANGED, Verdict};
 use redisraft_model::bridge::{AdminRequest, Answer, RequestId, ToNode, ToRaft};
 
 /// As [`requests::ask`], for a request that acts on the whole cluster. It begins once the caller's rights are confirmed,

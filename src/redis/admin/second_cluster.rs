@@ -1,10 +1,10 @@
 //! Asks the seeds for `admin/second_cluster.rs`: before an `INIT`, and on a member whose cluster lacks some of them.
 
-use crate::redis::admin::{seeds, Admin};
+use crate::redis::admin::{Admin, seeds};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::Ctx;
 use redisraft_admin::bootstrap::{self, Answers};
-use redisraft_admin::second_cluster::{check_init, Watch};
+use redisraft_admin::second_cluster::{Watch, check_init};
 use redisraft_model::cluster::address;
 use redisraft_model::time::clock;
 use std::cell::RefCell;

@@ -1,11 +1,11 @@
 //! Carries out what `admin/seeds.rs` decides for a node outside any cluster: runs each survey on a thread, and asks for
 //! `INIT` or `JOIN` as an administrator would.
 
-use crate::redis::admin::{existing_data, founding, Admin};
+use crate::redis::admin::{Admin, existing_data, founding};
 use crate::redis::config::{module_settings, tls};
-use crate::redis::sys::api::{info, timers, Ctx};
+use crate::redis::sys::api::{Ctx, info, timers};
 use redisraft_admin::bootstrap::{self, Standing, Step, Traces, VoteFile};
-use redisraft_admin::seeds::{self, Data, Effect, View, PERIOD_US};
+use redisraft_admin::seeds::{self, Data, Effect, PERIOD_US, View};
 use redisraft_model::bridge::{RequestId, ToRuntime};
 use redisraft_model::settings::Settings;
 use redisraft_model::status::State;

@@ -2,15 +2,15 @@
 
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{group_users, logins, replies, requests, Admin};
+use crate::redis::admin::{Admin, group_users, logins, replies, requests};
 use crate::redis::config::{config_file, module_settings};
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{self, client_list, info, timers, Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, client_list, info, timers};
 use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::keyspace::Commands;
 use redisraft_frontend::shared_config::owner::{Owner, Situation};
 use redisraft_frontend::shared_config::{
-    self, mistakes, opens_channels, spreading, AclScan, Circumstances, Local, Survey,
+    self, AclScan, Circumstances, Local, Survey, mistakes, opens_channels, spreading,
 };
 use redisraft_model::bridge::{AdminRequest, Answer, RequestId, ToNode};
 use redisraft_model::server::version::Server as Release;

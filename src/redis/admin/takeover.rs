@@ -3,9 +3,9 @@
 use super::requests::LONG_MS;
 use crate::redis::admin::import::{self, Remote};
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{founding, replies, requests, Admin};
+use crate::redis::admin::{Admin, founding, replies, requests};
 use crate::redis::config::server_settings;
-use crate::redis::sys::api::{info, timers, Ctx, Done};
+use crate::redis::sys::api::{Ctx, Done, info, timers};
 use crate::redis::sys::internals::symbols;
 use redisraft_admin::fence::{self, MinReplicas, SAVE};
 use redisraft_admin::takeover::{Host, TakeoverStage};
@@ -252,10 +252,10 @@ impl Running {
     /// Returns both servers to their state before the takeover. Returns `reason`, followed by anything that could not
     /// be undone.
     fn undo(&mut self, ctx: &Ctx, state: &Admin, mut reason: String) -> String {
-        if std::mem::take(&mut self.is_held) {
-            if let Err(error) = ctx.call(&["CLIENT", "UNPAUSE"]) {
-                log::error!("cannot resume clients: {error}");
-            }
+        if std::mem::take(&mut self.is_held)
+            && let Err(error) = ctx.call(&["CLIENT", "UNPAUSE"])
+        {
+            log::error!("cannot resume clients: {error}");
         }
         match self.kind {
             Kind::Alone { unfenced, .. } if std::mem::take(&mut self.may_be_fenced) => {

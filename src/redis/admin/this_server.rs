@@ -1,7 +1,7 @@
 //! The [`LocalRedis`] of the server that the module runs in.
 
 use crate::redis::admin::Admin;
-use crate::redis::sys::api::{evictions, Ctx, How, OwnedStr};
+use crate::redis::sys::api::{Ctx, How, OwnedStr, evictions};
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_resp::Reply;
 use std::ffi::CStr;

@@ -1,9 +1,9 @@
 //! `RAFT.FORWARD "WATCHED SINCE" <index> <key> ..`: a node has watched these keys for its client at an earlier leader, and has just
 //! watched them here. See `frontend/forwarding/sender/replay.rs`.
 
-use crate::redis::admin::{requests, Admin};
+use crate::redis::admin::{Admin, requests};
 use crate::redis::clients::forwarding::leader_side::redirection_for_node;
-use crate::redis::sys::api::{self, timers, Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, timers};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use redisraft_model::bridge::receipts::WatchQuestion;

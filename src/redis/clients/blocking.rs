@@ -5,9 +5,9 @@
 //! command's keys, and the command is retried whenever one becomes ready. The reply is held like any other. A command
 //! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically.
 
-use crate::redis::clients::{calls, forwarding, redirect, tracking, wait, workers, Serving};
+use crate::redis::clients::{Serving, calls, forwarding, redirect, tracking, wait, workers};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
-use crate::redis::sys::api::{self, timers, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, Ctx, Done, How, OwnedStr, Str, timers};
 use crate::redis::sys::internals::{idle_time, symbols};
 use crate::redis::sys::output;
 use redis_module::raw::KeyType;
@@ -216,7 +216,7 @@ fn try_now(ctx: &Ctx, state: &'static Serving, command: &[&Str], on_nothing: OnN
             if reply.is_error()
                 && matches!(on_nothing, OnNothing::Wait(key) if !ends_waiting(ctx, command, key)) =>
         {
-            return Tried::Empty
+            return Tried::Empty;
         }
         Ok(reply) => reply.forward(ctx),
         Err(message) => ctx.reply_error(&message),

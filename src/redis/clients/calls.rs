@@ -1,7 +1,7 @@
 //! Runs a data command inside the module, with the workarounds that it needs.
 
 use crate::redis::acl;
-use crate::redis::clients::{forwarding, module_writes, slots, Serving};
+use crate::redis::clients::{Serving, forwarding, module_writes, slots};
 use crate::redis::sys::api::{CallReply, Ctx, How, Str};
 use redisraft_frontend::replay::vector_sets::unthreaded;
 use redisraft_frontend::{once, scripts};

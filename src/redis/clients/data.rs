@@ -7,8 +7,8 @@
 use crate::redis::acl;
 use crate::redis::clients::keys::with_keys;
 use crate::redis::clients::{
-    blocking, calls, description, facts, foreign, forwarding, lone_multi, once, redirect, registry, slots,
-    tracking, transactions, wait, watchers, wind_down, Serving,
+    Serving, blocking, calls, description, facts, foreign, forwarding, lone_multi, once, redirect, registry,
+    slots, tracking, transactions, wait, watchers, wind_down,
 };
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
@@ -20,7 +20,7 @@ use redisraft_frontend::dispatch::wrapped::{self, Answer, Elsewhere, Execution, 
 use redisraft_frontend::dispatch::{self, Turn};
 use redisraft_frontend::forwarding::Route;
 use redisraft_frontend::gate::Shows;
-use redisraft_model::replies::errors::{moved, NO_CLUSTER, NO_LEADER, REMOVED};
+use redisraft_model::replies::errors::{NO_CLUSTER, NO_LEADER, REMOVED, moved};
 use redisraft_model::replies::tree::Tree;
 use redisraft_resp::Part;
 use redisraft_text::echo;
@@ -128,16 +128,17 @@ fn execute(
     known: &Known,
     attempt: wait::Attempt,
 ) -> Done {
-    if state.slots.checker.is_on() && state.gate.is_open() {
-        if let Some(result) = slots::answer_wrapped(ctx, state, known, command, attempt) {
-            return result;
-        }
+    if state.slots.checker.is_on()
+        && state.gate.is_open()
+        && let Some(result) = slots::answer_wrapped(ctx, state, known, command, attempt)
+    {
+        return result;
     }
     let shows = match dispatch::turn(known, state.gate.admits()) {
         Turn::Executes(shows) => shows,
         Turn::IsRefused => {
             return once::answer_retry(ctx, state, command)
-                .unwrap_or_else(|| ctx.reply_error(redirect::NO_MAJORITY_WRITES))
+                .unwrap_or_else(|| ctx.reply_error(redirect::NO_MAJORITY_WRITES));
         }
         Turn::Elsewhere => return elsewhere(ctx, state, command, known, attempt),
     };
@@ -290,8 +291,7 @@ fn elsewhere(
     }
 }
 
-const NOT_TRACKED: &str =
-    "ERR not supported with CLIENT TRACKING: the server would not tell when the keys of this command, which \
+const NOT_TRACKED: &str = "ERR not supported with CLIENT TRACKING: the server would not tell when the keys of this command, which \
                            another module brings, are changed; turn it off, or use BCAST";
 
 /// Refuses `RAFT NOSUCHCOMMAND` or `RAFT GET`. The server is not called for its own error text, because it might find a

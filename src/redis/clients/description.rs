@@ -1,7 +1,7 @@
 //! Describes this server to gateways, and on a gateway compares it with the server of a member.
 
 use crate::redis::clients::Serving;
-use crate::redis::sys::api::{info, Ctx, Str};
+use crate::redis::sys::api::{Ctx, Str, info};
 use redisraft_frontend::gateways::{self, member_server};
 use redisraft_model::server::capabilities::module_names;
 use redisraft_model::server::server_description::{ServerDescription, Shortcoming};
@@ -77,5 +77,6 @@ pub fn refusal_of_partial(ctx: &Ctx, state: &Serving, command: &[&Str]) -> Optio
 pub fn take_refused_clients(state: &Serving) -> BTreeSet<u64> {
     let status = state.bridge.status();
     let Some(member) = member_server(&status) else { return BTreeSet::new() };
-    Some(state.description.early_clients.take()).filter(|_| member.has_other_groups).unwrap_or_default()
+    let early_clients = state.description.early_clients.take();
+    if member.has_other_groups { early_clients } else { BTreeSet::new() }
 }

@@ -3,7 +3,7 @@
 //! The filter cannot put a wrapper in front of a script's command, because Valkey 9.1 crashes if such a command grows. So it
 //! replaces the first two words, which wait here until the server calls the wrapper.
 
-use crate::redis::clients::{calls, module_writes, Serving};
+use crate::redis::clients::{Serving, calls, module_writes};
 use crate::redis::sys::api::{Ctx, Done, How, OwnedStr, Str};
 use redisraft_frontend::replay::feed_errors::FeedErrors;
 use redisraft_frontend::replay::modules::is_correction;

@@ -2,7 +2,7 @@
 
 use crate::redis::acl;
 use crate::redis::clients::wait::Attempt;
-use crate::redis::clients::{send_away, Serving};
+use crate::redis::clients::{Serving, send_away};
 use crate::redis::sys::api::{self, Ctx, Str};
 use crate::redis::sys::internals::sender;
 use redisraft_frontend::dispatch::wrapped::Fact;

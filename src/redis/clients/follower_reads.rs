@@ -12,17 +12,17 @@
 //! Invariant: these clients are blocked only while this node follows, because `REPLICAOF` fails every blocked client.
 
 use crate::redis::acl;
-use crate::redis::clients::{calls, slots, wait, Serving};
+use crate::redis::clients::{Serving, calls, slots, wait};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::info::Section;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{timers, Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str, timers};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::internals::values::{Databases, Functions};
 use crate::redis::sys::output::Unread;
 use redisraft_frontend::command_table::Known;
-use redisraft_frontend::dispatch::pipelined_reads::{may_run_now, Value};
+use redisraft_frontend::dispatch::pipelined_reads::{Value, may_run_now};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::dataset::slices::Kind;
 use redisraft_model::server::version::Server;

@@ -14,9 +14,9 @@
 //! | a write | is awaited by a hand-over, during which no new command of a module begins. Otherwise its client is disconnected |
 //! | a write of the server's own, whose reply a module's keyspace callback delays | is answered if it is committed |
 
-use crate::redis::clients::{module_writes, slots, wait, Serving};
+use crate::redis::clients::{Serving, module_writes, slots, wait};
 use crate::redis::sys::api::blocked::Blocked;
-use crate::redis::sys::api::{client_list, CallReply, Ctx, Done, Str};
+use crate::redis::sys::api::{CallReply, Ctx, Done, Str, client_list};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::client_list::Client;
 use redisraft_frontend::replay::modules::{Awaited, MAX_WAIT_US};

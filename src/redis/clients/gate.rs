@@ -3,7 +3,7 @@
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, Ctx};
 use crate::redis::sys::internals::marks;
-use crate::redis::sys::output::{self, stream_offset, with_client, with_gate, Client};
+use crate::redis::sys::output::{self, Client, stream_offset, with_client, with_gate};
 use redisraft_frontend::dispatch::Admits;
 use redisraft_frontend::gate::{self, Failed, Hears, Message, Shows};
 use redisraft_model::bridge::{Bridge, Epoch};
@@ -108,11 +108,7 @@ impl Gate {
     }
 
     fn trusted(&self, shows: Shows) -> Shows {
-        if shows == Shows::Keys && !self.is_checked {
-            Shows::Anything
-        } else {
-            shows
-        }
+        if shows == Shows::Keys && !self.is_checked { Shows::Anything } else { shows }
     }
 
     /// Reports that the server may push this to the client from now on.

@@ -1,8 +1,8 @@
 //! The subscribers and the caches of a gateway (`gateway/`): collects what they need from the log, and delivers it.
 
-use crate::redis::clients::{send_away, Serving};
+use crate::redis::clients::{Serving, send_away};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{self, timers, Ctx, How, OwnedStr};
+use crate::redis::sys::api::{self, Ctx, How, OwnedStr, timers};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::{sender, symbols};

@@ -22,7 +22,7 @@ pub fn with_keys<'w, T>(
     let hash = |key: &Str| name_of(key.bytes());
     let keys: Vec<u64> = match (known.keys, known.keys(count)) {
         (Some((first, last, _)), _) if first as i64 == last && first < count => {
-            return then(Shows::Keys, &[hash(word(first))])
+            return then(Shows::Keys, &[hash(word(first))]);
         }
         (_, Some(positions)) => positions.map(&word).map(hash).collect(),
         (_, None) => ctx.keys(&(0..count).map(&word).collect::<Vec<_>>()).into_iter().map(hash).collect(),

@@ -1,8 +1,8 @@
 //! Disconnects and refuses clients that only listen. `frontend/clients/listeners.rs` decides when.
 
-use crate::redis::clients::{send_away, Serving};
+use crate::redis::clients::{Serving, send_away};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{timers, Ctx, Done};
+use crate::redis::sys::api::{Ctx, Done, timers};
 use crate::redis::sys::callbacks::filter::Filtered;
 use redisraft_frontend::clients::listeners::Reason;
 use redisraft_model::bridge::group_messages::GAP_CHANNEL;

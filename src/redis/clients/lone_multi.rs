@@ -6,8 +6,8 @@
 //!
 //! Invariant: the filters call [`goes_on`] before the server can answer that next command, so replies keep their order.
 
-use crate::redis::clients::{send_away, Serving};
-use crate::redis::sys::api::{client_list, timers, Ctx, Done};
+use crate::redis::clients::{Serving, send_away};
+use crate::redis::sys::api::{Ctx, Done, client_list, timers};
 use crate::redis::sys::internals::{placeholder, symbols};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::{Client, Clients, LoneMulti};

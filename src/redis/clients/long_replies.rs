@@ -8,7 +8,7 @@
 
 use crate::redis::clients::Serving;
 use crate::redis::config::server_settings;
-use crate::redis::sys::api::{timers, Ctx, Done};
+use crate::redis::sys::api::{Ctx, Done, timers};
 use crate::redis::sys::internals::placeholder::{self, LonePlaceholder};
 use crate::redis::sys::internals::symbols;
 use bytes::{Buf, Bytes};

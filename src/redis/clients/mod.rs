@@ -37,11 +37,11 @@ pub mod wind_down;
 mod workers;
 
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{self, info, users, Ctx, Done, OwnedStr, Str};
+use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, info, users};
 use crate::redis::sys::output;
+use redisraft_frontend::clients::Clients;
 use redisraft_frontend::clients::listeners::Watch;
 use redisraft_frontend::clients::reserved_connections::ReservedConnections;
-use redisraft_frontend::clients::Clients;
 use redisraft_frontend::command_table::{CommandTable, Known};
 use redisraft_frontend::dispatch::Admits;
 use redisraft_frontend::forwarding::Forwarding;

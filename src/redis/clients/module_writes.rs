@@ -1,12 +1,12 @@
 //! Runs a write of another module with the [`Care`] that it needs. See `frontend/replay/modules.rs`.
 
-use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::clients::Serving;
+use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::sys::api::users::User;
-use crate::redis::sys::api::{self, script, CallReply, Ctx, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str, script};
 use redis_module::raw::KeyType;
 use redisraft_frontend::replay::modules::{
-    place_of_time, Care, Logs, Sequel, CORRECTION, NEEDS, SMALL_BYTES,
+    CORRECTION, Care, Logs, NEEDS, SMALL_BYTES, Sequel, place_of_time,
 };
 use redisraft_model::effects::touched::name_of;
 use redisraft_resp::Reply;

@@ -5,13 +5,13 @@
 //! queued and held like any other, and its handler runs inside `RAFT <command>` on the leader.
 
 use crate::redis::acl;
-use crate::redis::clients::{calls, Serving};
+use crate::redis::clients::{Serving, calls};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, OwnedStr, Str};
 use redisraft_config::removed_commands::ONCE_NEEDS;
-use redisraft_frontend::dispatch::recording::{self, Called, Missing, Recorded, Room, NO_FUNCTION};
+use redisraft_frontend::dispatch::recording::{self, Called, Missing, NO_FUNCTION, Recorded, Room};
 use redisraft_frontend::gate::Shows;
-use redisraft_frontend::once::{inner, is_named, OnceRequest, Usage, DAMAGED, INNER, KEYS, USAGE};
+use redisraft_frontend::once::{DAMAGED, INNER, KEYS, OnceRequest, USAGE, Usage, inner, is_named};
 use redisraft_model::effects::touched::name_of;
 use redisraft_resp::Reply;
 use std::ffi::CStr;

@@ -5,8 +5,8 @@
 //! any hand-over that has sealed the gate. A node that forwards ends it just before the seal, so that those commands are answered.
 
 use crate::redis::clients::gate::Gate;
-use crate::redis::clients::{redirect, Serving};
-use crate::redis::sys::api::{self, timers, Ctx};
+use crate::redis::clients::{Serving, redirect};
+use crate::redis::sys::api::{self, Ctx, timers};
 use crate::redis::sys::internals::{paused_expiry, symbols};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::pause::{Ending, Postponed};

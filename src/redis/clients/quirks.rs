@@ -7,7 +7,7 @@ use crate::redis::sys::api::{CallReply, Ctx, How, Str};
 use crate::redis::sys::internals::{io_jobs, thread_reads, unparsed_input};
 use redis_module::raw::KeyType;
 use redisraft_frontend::command_table::CommandTable;
-use redisraft_frontend::replay::results::{Needs, Plan, Planner, COPIES};
+use redisraft_frontend::replay::results::{COPIES, Needs, Plan, Planner};
 use redisraft_model::effects::stream_options::is_option;
 use redisraft_model::server::version::{Kind, Server};
 use std::cell::{Cell, RefCell};
@@ -74,7 +74,9 @@ pub fn protect_tls_clients(ctx: &Ctx, server: Option<Server>) -> Result<(), Stri
         && differs("tls-port", "0")
     {
         thread_reads::stop()?;
-        log::warn!("io-threads-do-reads is 'no' while there is a tls-port: the threads of Redis 7 would leave TLS clients hanging");
+        log::warn!(
+            "io-threads-do-reads is 'no' while there is a tls-port: the threads of Redis 7 would leave TLS clients hanging"
+        );
     }
     Ok(())
 }

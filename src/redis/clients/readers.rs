@@ -3,7 +3,7 @@
 //!
 //! Readers are no pending requests, because a change of role waits for those, and `BLOCK` may last for ever.
 
-use crate::redis::clients::{long_replies, Serving};
+use crate::redis::clients::{Serving, long_replies};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::{Ctx, Done};
 use crate::redis::sys::internals::placeholder;

@@ -1,18 +1,17 @@
 //! The errors that send a client to the leader, or say that there is none.
 
 use crate::redis::clients::keys::slot_of;
-use crate::redis::clients::{forwarding, send_away, Serving};
+use crate::redis::clients::{Serving, forwarding, send_away};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use redisraft_frontend::dispatch::routing;
 use redisraft_frontend::forwarding::Route;
 use redisraft_model::bridge::Bridge;
-use redisraft_model::replies::errors::{moved, LOADING, NO_LEADER};
+use redisraft_model::replies::errors::{LOADING, NO_LEADER, moved};
 use redisraft_model::status::Status;
 
 /// The server says it in the same way when it cannot write a dump.
-pub const NO_MAJORITY_WRITES: &str =
-    "MISCONF No majority of the nodes can write to its disk, so this was not executed. Make room on \
+pub const NO_MAJORITY_WRITES: &str = "MISCONF No majority of the nodes can write to its disk, so this was not executed. Make room on \
                                   the disks, or see raft_stalled in INFO raft of each node. Reads go on.";
 
 /// Redirects the client to this node, which leads, so that it sends the command again.

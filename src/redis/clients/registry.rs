@@ -1,24 +1,24 @@
 //! Carries out on the real server what `frontend/registry/` decides.
 
-use crate::redis::clients::{long_replies, Serving};
+use crate::redis::clients::{Serving, long_replies};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::info::Section;
-use crate::redis::sys::api::{self, timers, users, CallReply, Ctx, Done, How, Str};
+use crate::redis::sys::api::{self, CallReply, Ctx, Done, How, Str, timers, users};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output::{self, Unread};
 use redisraft_frontend::dispatch::routing::leader_elsewhere;
 use redisraft_frontend::gate::{Gate, Shows};
 use redisraft_frontend::registry::{
-    line_elsewhere, named_lines, Change, Effect, Host, Kind, Leader, Outcome, Query, Registry, Reporter,
-    Request, Role, Sender, Subscription, Subscriptions, View, NOT_LEADING,
+    Change, Effect, Host, Kind, Leader, NOT_LEADING, Outcome, Query, Registry, Reporter, Request, Role,
+    Sender, Subscription, Subscriptions, View, line_elsewhere, named_lines,
 };
 use redisraft_model::server::version::Server;
 use redisraft_model::status::State;
 use redisraft_model::time::clock;
-use redisraft_net::{Forwarded, DECLINED, ONLY_FOR_NODES};
-use redisraft_resp::{write_bulk, Part};
+use redisraft_net::{DECLINED, Forwarded, ONLY_FOR_NODES};
+use redisraft_resp::{Part, write_bulk};
 use std::cell::{Cell, OnceCell, RefCell};
 
 /// How often servers that have stopped reporting are dropped, and a changed list of gateways is passed to the other

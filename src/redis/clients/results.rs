@@ -3,8 +3,8 @@
 //! The clock stands still within one command, so the reads before and after it see the same keys and fields as expired.
 
 use crate::redis::sys::api::{CallReply, Ctx, How, OwnedStr, Str};
-use redisraft_frontend::replay::results::{field_effects, removed, Field, Plan};
-use redisraft_resp::{parse_part, Part, Reply};
+use redisraft_frontend::replay::results::{Field, Plan, field_effects, removed};
+use redisraft_resp::{Part, Reply, parse_part};
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
 
@@ -120,7 +120,7 @@ fn replicate_stored(ctx: &Ctx, key: &[u8], is_list: bool) {
             true => ("RPUSH", strings(ctx, &[b"LRANGE", key, &first, &last])),
             false => {
                 let mut pairs = strings(ctx, &[b"ZRANGE", key, &first, &last, b"WITHSCORES"]);
-                pairs.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
+                pairs.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.swap(0, 1));
                 ("ZADD", pairs)
             }
         };
@@ -196,7 +196,7 @@ fn groups(ctx: &Ctx, key: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let reply = ask(ctx, &[b"XINFO", b"GROUPS", key]);
     let parts: Vec<Part> = reply.iter().flat_map(leaves).collect();
     let values = |wanted: &'static [u8]| {
-        parts.chunks_exact(2).filter_map(move |pair| match pair {
+        parts.as_chunks::<2>().0.iter().filter_map(move |pair| match pair {
             [Part::Bulk(name), Part::Bulk(value)] if *name == wanted => Some(value.to_vec()),
             _ => None,
         })

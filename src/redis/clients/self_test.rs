@@ -2,7 +2,7 @@
 
 use crate::redis::clients::gate;
 use crate::redis::config::tls;
-use crate::redis::sys::api::{client_list, Ctx, Done};
+use crate::redis::sys::api::{Ctx, Done, client_list};
 use crate::redis::sys::internals::{io_jobs, symbols};
 use crate::redis::sys::output::{self, yielding};
 use redisraft_frontend::gate::self_test::{Step, TestOutcome};

@@ -2,13 +2,13 @@
 
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{client_list, timers, Ctx, Str};
+use crate::redis::sys::api::{Ctx, Str, client_list, timers};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
+use redisraft_frontend::clients::Clients;
 use redisraft_frontend::clients::client_list::Client;
 use redisraft_frontend::clients::library::Library;
 use redisraft_frontend::clients::sentinel_policy::Policy;
-use redisraft_frontend::clients::Clients;
 use std::collections::HashSet;
 use std::ffi::CStr;
 use std::sync::Mutex;
@@ -77,11 +77,7 @@ pub fn error<'e>(state: &'static Serving, client: u64, moved: &'e str) -> &'e st
     if policy >= Policy::CloseAtStepDown {
         close_after_replies(state, client);
     }
-    if policy == Policy::ReadOnlyReplica {
-        READ_ONLY
-    } else {
-        moved
-    }
+    if policy == Policy::ReadOnlyReplica { READ_ONLY } else { moved }
 }
 
 pub fn close_after_replies(state: &'static Serving, client: u64) {

@@ -1,12 +1,12 @@
 //! `CLIENT TRACKING` on the real server. `frontend/clients/tracking/mod.rs` has the rules.
 
 use crate::redis::clients::Serving;
-use crate::redis::sys::api::{self, client_list, timers, Ctx, Str};
+use crate::redis::sys::api::{self, Ctx, Str, client_list, timers};
 use crate::redis::sys::internals::{placeholder, symbols, tracking};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::client_list::Client;
 use redisraft_frontend::clients::tracking::late_invalidations::{self, LateInvalidations, PERIOD_US};
-use redisraft_frontend::clients::tracking::{keeps_up, reads_keys, Flushes, Trackers};
+use redisraft_frontend::clients::tracking::{Flushes, Trackers, keeps_up, reads_keys};
 use redisraft_frontend::gate::Gate;
 use redisraft_model::time::clock;
 use std::cell::{Cell, RefCell};

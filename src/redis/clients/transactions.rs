@@ -12,15 +12,15 @@
 
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Attempt};
-use crate::redis::clients::{redirect, slots, Serving};
+use crate::redis::clients::{Serving, redirect, slots};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, client_list, timers};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use redisraft_frontend::clients::Clients;
 use redisraft_frontend::command_table::{Class, Step};
 use redisraft_frontend::dispatch::routing::leader_elsewhere;
-use redisraft_frontend::dispatch::{routing, Admits};
+use redisraft_frontend::dispatch::{Admits, routing};
 use redisraft_introspection::Answer;
 use redisraft_model::status::State;
 use std::cell::Cell;
@@ -115,10 +115,11 @@ pub fn answer_aborted(
     if matches!(name.as_slice(), b"exec" | b"discard") {
         state.clients.change(client, |client| (client.transaction, client.is_refused) = (None, false));
     }
-    if state.slots.checker.is_on() && name != b"multi" {
-        if let Some(result) = slots::answer_aborted(ctx, state, command, class, attempt) {
-            return Some(result);
-        }
+    if state.slots.checker.is_on()
+        && name != b"multi"
+        && let Some(result) = slots::answer_aborted(ctx, state, command, class, attempt)
+    {
+        return Some(result);
     }
     Some(match name.as_slice() {
         b"exec" => match state.slots.checker.aborted_exec(&record).filter(|_| state.gate.is_open()) {

@@ -1,9 +1,9 @@
 //! Clients that wait for a leader, or at a fence: a failover or a move is a short pause to them, not an error.
 
-use crate::redis::clients::{forwarding, Serving};
+use crate::redis::clients::{Serving, forwarding};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
-use crate::redis::sys::api::{timers, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, timers};
 use redisraft_frontend::clients::Clients;
 use redisraft_frontend::slots::errors;
 use redisraft_introspection::Answer;

@@ -5,14 +5,14 @@
 
 use crate::redis::acl;
 use crate::redis::clients::readers::{self, Reader};
-use crate::redis::clients::{forwarding, wait, Serving};
+use crate::redis::clients::{Serving, forwarding, wait};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use redisraft_admin::watch::{Next, Rights, Watch};
 use redisraft_frontend::dispatch::timeouts::Timeout;
-use redisraft_model::bridge::changes::ChangesOutcome;
 use redisraft_model::bridge::ToNode;
+use redisraft_model::bridge::changes::ChangesOutcome;
 use redisraft_model::time::clock;
 use redisraft_resp::Reply;
 use std::time::Duration;

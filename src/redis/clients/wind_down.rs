@@ -7,19 +7,19 @@
 //! | waits for a key in the server, where the next push would serve it | is *parked*: unblocked, with a placeholder for its reply |
 
 use crate::redis::clients::workers::{is_exposed, withholds_from, worker};
-use crate::redis::clients::{blocking, send_away, wait, Serving};
+use crate::redis::clients::{Serving, blocking, send_away, wait};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
-use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, client_list, timers};
 use crate::redis::sys::internals::placeholder::Placeholder;
 use crate::redis::sys::internals::{idle_time, symbols};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::client_list::Client;
-use redisraft_frontend::clients::workers::{can_be_parked, PopEnding, View, Workers};
+use redisraft_frontend::clients::workers::{PopEnding, View, Workers, can_be_parked};
 use redisraft_frontend::command_table::{Class, Known, Step};
 use redisraft_frontend::dispatch::timeouts::timeout_ms;
 use redisraft_frontend::gate::Shows;
-use redisraft_model::replies::errors::{moved, NO_LEADER};
+use redisraft_model::replies::errors::{NO_LEADER, moved};
 use redisraft_model::time::clock;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::command_flags;
 use redisraft_config::ignored_commands;
-use redisraft_frontend::command_table::{renamed, CommandTable};
+use redisraft_frontend::command_table::{CommandTable, renamed};
 use redisraft_model::settings::Settings;
 
 pub fn read(ctx: &Ctx, settings: &Settings) -> Result<CommandTable, String> {

@@ -1,7 +1,7 @@
 //! Reads the server's configuration file, because the module API reveals neither unknown settings nor the file and line
 //! of a setting.
 
-use crate::redis::sys::api::{info, logger, Ctx};
+use crate::redis::sys::api::{Ctx, info, logger};
 use crate::redis::sys::process;
 use redisraft_config::config_lines::Line;
 use redisraft_config::rewritten_config::Files;

@@ -3,7 +3,7 @@
 
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::Ctx;
-use nix::sys::resource::{getrlimit, setrlimit, Resource};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The descriptors that the server reserves for itself (`CONFIG_MIN_RESERVED_FDS`).
@@ -72,7 +72,11 @@ fn reserve_now(ctx: &Ctx) {
         return;
     }
     if fitting == 0 || ctx.call(&["CONFIG", "SET", "maxclients", &fitting.to_string()]).is_err() {
-        return log::warn!("this process may open {limit} files only, and clients may use them up: raise the limit (ulimit -n)");
+        return log::warn!(
+            "this process may open {limit} files only, and clients may use them up: raise the limit (ulimit -n)"
+        );
     }
-    log::warn!("maxclients is {fitting} now, not {clients}: this process may open {limit} files only; raise the limit (ulimit -n)");
+    log::warn!(
+        "maxclients is {fitting} now, not {clients}: this process may open {limit} files only; raise the limit (ulimit -n)"
+    );
 }

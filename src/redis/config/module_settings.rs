@@ -12,7 +12,7 @@ use redisraft_config::config_lines::{self, Line};
 use redisraft_config::options::Arguments;
 use redisraft_config::staged_settings::{Hook, Store};
 use redisraft_model::settings::{
-    foreign_is_ignored, password_file, Kind, Setting, Settings, Unit, Value, FOREIGN, SETTINGS,
+    FOREIGN, Kind, SETTINGS, Setting, Settings, Unit, Value, foreign_is_ignored, password_file,
 };
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 

@@ -1,7 +1,7 @@
 //! Checks at load which commands `rename-command` has removed. `config/removed_commands.rs` says what follows from that.
 
 use crate::redis::sys::api::Ctx;
-use redisraft_config::removed_commands::{refusal, warnings, SETTINGS_FOR_UNLINK};
+use redisraft_config::removed_commands::{SETTINGS_FOR_UNLINK, refusal, warnings};
 use redisraft_resp::Reply;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -4,7 +4,7 @@ use crate::redis::config::{config_file, module_settings, server_settings};
 use crate::redis::sys::api::{Ctx, Done, How, Str};
 use redisraft_config::config_lines::Line;
 use redisraft_config::rewritten_config::Files;
-use redisraft_config::saved_files::{clean, own_rules, replace, OwnLine, GRANTED};
+use redisraft_config::saved_files::{GRANTED, OwnLine, clean, own_rules, replace};
 use redisraft_config::secret_arguments::MASK;
 use redisraft_resp::Reply;
 use std::path::{Path, PathBuf};
@@ -61,11 +61,7 @@ fn correct(path: &Path) {
         (config_file::lines(path), module_settings::current(), module_settings::given());
     let corrected = fs::read(path).and_then(|text| {
         let corrected = Files { path, text: &text, lines: &lines }.corrected(&running, &given);
-        if corrected == text {
-            Ok(())
-        } else {
-            replace(path, &corrected)
-        }
+        if corrected == text { Ok(()) } else { replace(path, &corrected) }
     });
     match corrected {
         Ok(()) => config_file::warn_of_overridden(path, &config_file::lines(path)),

@@ -6,14 +6,14 @@ use crate::redis::sys::internals::notifications;
 use crate::redis::sys::process::{crash, signals};
 use redisraft_config::output_limit;
 use redisraft_config::server_defaults::is_default;
-use redisraft_frontend::gateways::{member_settings, without_save, SHUTDOWN_SETTINGS};
+use redisraft_frontend::gateways::{SHUTDOWN_SETTINGS, member_settings, without_save};
 use redisraft_model::server::version::Kind;
 use redisraft_storage::snapshot::plain_compression;
 use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 const PING_PERIOD: &str = "repl-ping-replica-period";
 const NO_PINGS: &str = "3600";
@@ -47,7 +47,11 @@ const OWNED: &[(&str, &str, &str)] = &[
     ("replica-serve-stale-data", "yes", "the module itself decides what a follower answers"),
     ("replica-ignore-maxmemory", "yes", "evictions come from the leader"),
     ("import-mode", "no", "followers would show expired keys that the leader hides"),
-    ("tls-replication", "no", "it would only apply to the feed, a plain port of this machine; raft.tls-enabled encrypts the links between nodes"),
+    (
+        "tls-replication",
+        "no",
+        "it would only apply to the feed, a plain port of this machine; raft.tls-enabled encrypts the links between nodes",
+    ),
     ("appendonly", "no", "the raft log takes its place"),
 ];
 
@@ -94,8 +98,7 @@ const OWNED_FROM_LOAD: &[(&str, &str, &str)] = &[
 
 /// Where the server listened when the module was loaded.
 static LISTENING: OnceLock<Vec<(&str, String)>> = OnceLock::new();
-const AS_AT_START: &str =
-    "its addresses are known to the cluster, and to the module's own link: change them in the configuration \
+const AS_AT_START: &str = "its addresses are known to the cluster, and to the module's own link: change them in the configuration \
                            file, and start the node anew";
 
 /// The settings that the module controls in a cluster: name, value, reason.

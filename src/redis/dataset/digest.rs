@@ -6,11 +6,11 @@
 
 use crate::redis::dataset::module_values;
 use crate::redis::dataset::slices::Slicer;
-use crate::redis::sys::api::fork::{self, Child};
 use crate::redis::sys::api::Ctx;
+use crate::redis::sys::api::fork::{self, Child};
 use crate::redis::sys::internals::{self, symbols};
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
-use redisraft_model::dataset::digest::{self, ModuleValues, DIGEST_BYTES};
+use redisraft_model::dataset::digest::{self, DIGEST_BYTES, ModuleValues};
 use redisraft_model::server::version::Server;
 use std::cell::{Cell, RefCell};
 use std::io::{Read, Write};
@@ -96,7 +96,9 @@ impl Digester {
                 }
             }
             Err(reason) if ctx.config_get(SETTING_OF_ARRAYS).is_ok() => {
-                log::warn!("cannot compare datasets, as DEBUG DIGEST may never end on a server with arrays: {reason}");
+                log::warn!(
+                    "cannot compare datasets, as DEBUG DIGEST may never end on a server with arrays: {reason}"
+                );
                 return Err(reason);
             }
             Err(reason) => {

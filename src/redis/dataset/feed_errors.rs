@@ -1,7 +1,7 @@
 //! The real server for `frontend/replay/feed_errors.rs`.
 
 use crate::redis::config::server_settings;
-use crate::redis::sys::api::{replicated_errors, Ctx};
+use crate::redis::sys::api::{Ctx, replicated_errors};
 use redisraft_frontend::replay::feed_errors::Host;
 
 impl Host for Ctx {

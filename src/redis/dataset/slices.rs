@@ -7,7 +7,7 @@ use crate::redis::sys::internals::values::{Databases, Functions, Key, Open};
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
 use redisraft_model::dataset::slices::other_types::READING_VERSION;
 use redisraft_model::dataset::slices::{
-    self, Hasher, Keyspace, Order, Shape, Slice, Unread, Value, SLICE_US,
+    self, Hasher, Keyspace, Order, SLICE_US, Shape, Slice, Unread, Value,
 };
 use redisraft_model::server::version::Server;
 use redisraft_model::time::clock;

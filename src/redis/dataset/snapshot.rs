@@ -4,7 +4,7 @@
 //! writes a mark to the stream. The dump has its own file and a child of the module, so `dbfilename`, `SAVE`, `BGSAVE` and
 //! `LASTSAVE` work as usual, except that the server runs only one child at a time.
 
-use crate::redis::sys::api::{fork, info, timers, Ctx};
+use crate::redis::sys::api::{Ctx, fork, info, timers};
 use crate::redis::sys::internals::symbols;
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
 use redisraft_storage::log::disk::{Disk, OpenDirectory};

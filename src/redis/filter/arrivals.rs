@@ -4,11 +4,11 @@
 //! Redis 7.0 filters a command again after it has postponed the command. The words are then the same objects as before.
 //! So the filter keeps a reference to one word, which ensures that no word of a later command gets the same address.
 
-use crate::redis::clients::{forwarding, Serving};
+use crate::redis::clients::{Serving, forwarding};
 use crate::redis::sys::api::{self, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::{self, Client};
-use redisraft_frontend::forwarding::{is_wrapped, Arrival};
+use redisraft_frontend::forwarding::{Arrival, is_wrapped};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 

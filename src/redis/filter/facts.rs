@@ -1,8 +1,8 @@
 //! Answers the questions of `frontend/dispatch/` about a command that the filter sees.
 
 use crate::redis::acl;
-use crate::redis::admin::{logins, Admin};
-use crate::redis::clients::{listeners, registry, Serving};
+use crate::redis::admin::{Admin, logins};
+use crate::redis::clients::{Serving, listeners, registry};
 use crate::redis::config::server_settings;
 use crate::redis::introspection::topology;
 use crate::redis::sys::api::{self, users};
@@ -11,7 +11,7 @@ use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
 use redisraft_frontend::clients::Client;
 use redisraft_frontend::command_table::{Class, Known};
-use redisraft_frontend::dispatch::{self, local, refusals, Fact};
+use redisraft_frontend::dispatch::{self, Fact, local, refusals};
 use redisraft_frontend::gateways::{hears_no_writes, member_server};
 use redisraft_frontend::scripts;
 use redisraft_introspection::dataset;

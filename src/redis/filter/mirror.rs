@@ -1,17 +1,17 @@
 //! Mirrors the state of clients that the module API does not show: transactions, watched keys, tracking and subscriptions.
 
-use crate::redis::clients::{forwarding, gate, listeners, registry, slots, Serving};
+use crate::redis::clients::{Serving, forwarding, gate, listeners, registry, slots};
 use crate::redis::dataset::implicit_deletions;
-use crate::redis::sys::api::{self, replicated_errors, users, OwnedStr};
+use crate::redis::sys::api::{self, OwnedStr, replicated_errors, users};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::symbols;
 use redisraft_frontend::clients::listeners::begins_to_listen;
 use redisraft_frontend::clients::pause::Ending;
-use redisraft_frontend::clients::tracking::{target_of, Mode};
+use redisraft_frontend::clients::tracking::{Mode, target_of};
 use redisraft_frontend::clients::workers::is_pop;
 use redisraft_frontend::command_table::Step;
 use redisraft_frontend::dispatch::{self, Exec, Fact};
-use redisraft_frontend::gate::{exemptions, Hears};
+use redisraft_frontend::gate::{Hears, exemptions};
 use redisraft_frontend::registry::Change;
 use redisraft_frontend::replay::field_expiry::lets_fields_expire;
 

@@ -2,14 +2,14 @@
 
 use super::rewrite::{ignore, refuse};
 use super::stages::{is_tag, refuse_debugged, screen, take_tag};
-use super::{facts, mirror, slots, Filter};
+use super::{Filter, facts, mirror, slots};
 use crate::redis::clients::slots::inside;
-use crate::redis::clients::{effect, forwarding, lone_multi, Serving};
+use crate::redis::clients::{Serving, effect, forwarding, lone_multi};
 use crate::redis::sys::api::{self};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::{self, Client};
 use redisraft_frontend::command_table::Class;
-use redisraft_frontend::dispatch::{while_busy, Fact, Verdict};
+use redisraft_frontend::dispatch::{Fact, Verdict, while_busy};
 use redisraft_frontend::gate::Shows;
 use redisraft_frontend::scripts::Debugging;
 

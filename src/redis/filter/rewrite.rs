@@ -1,14 +1,14 @@
 //! Changes the words of a command, as the table in `mod.rs` lists it.
 
-use super::{facts, Filter};
-use crate::redis::clients::{listeners, Serving};
-use crate::redis::sys::api::{client_list, OwnedStr};
+use super::{Filter, facts};
+use crate::redis::clients::{Serving, listeners};
+use crate::redis::sys::api::{OwnedStr, client_list};
 use crate::redis::sys::callbacks::filter::Filtered;
 use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::command_table::Class;
+use redisraft_frontend::dispatch::Verdict;
 use redisraft_frontend::dispatch::local::{self, Rewrite};
 use redisraft_frontend::dispatch::refusals::denial;
-use redisraft_frontend::dispatch::Verdict;
 use redisraft_frontend::gateways::tap_rights;
 use redisraft_frontend::once;
 use redisraft_frontend::shared_config::IN_TRANSACTION;

@@ -1,11 +1,11 @@
 //! Asks `frontend/slots/check/` about the commands of clients.
 
-use crate::redis::clients::{slots, Serving};
+use crate::redis::clients::{Serving, slots};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::{api, output};
 use redisraft_frontend::clients::Client;
 use redisraft_frontend::command_table::Known;
-use redisraft_frontend::slots::check::{is_checked_on_arrival, CheckOutcome, Pass, Stop};
+use redisraft_frontend::slots::check::{CheckOutcome, Pass, Stop, is_checked_on_arrival};
 use redisraft_frontend::slots::span::Span;
 
 #[inline(always)]

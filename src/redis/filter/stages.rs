@@ -1,25 +1,25 @@
 //! The stages of [`run`](super::run), in their order.
 
-use super::rewrite::{capture_psync, ignore, make_unknown, replace_whole, rewrite, NO_OPERATION};
-use super::{facts, slots, Filter};
+use super::rewrite::{NO_OPERATION, capture_psync, ignore, make_unknown, replace_whole, rewrite};
+use super::{Filter, facts, slots};
 use crate::redis::admin::logins;
 use crate::redis::clients::slots::mark_stale;
-use crate::redis::clients::{effect, forwarding, keys, listeners, lone_multi, wind_down, Serving};
+use crate::redis::clients::{Serving, effect, forwarding, keys, listeners, lone_multi, wind_down};
 use crate::redis::sys::api::OwnedStr;
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::io_jobs;
 use crate::redis::sys::output::{self, Client};
 use redisraft_frontend::clients::Client as Record;
 use redisraft_frontend::command_table::Known;
-use redisraft_frontend::dispatch::{dispatch, postponed, Admits, Fact, Verdict};
+use redisraft_frontend::dispatch::{Admits, Fact, Verdict, dispatch, postponed};
 use redisraft_frontend::forwarding::{LocalTransactions, Word};
 use redisraft_frontend::gate::Shows;
 use redisraft_frontend::replay::feed_errors::is_dispensable;
-use redisraft_frontend::replay::modules::{is_correction, Fed};
+use redisraft_frontend::replay::modules::{Fed, is_correction};
 use redisraft_frontend::scripts::Debugging;
+use redisraft_frontend::slots::KEY;
 use redisraft_frontend::slots::check::{CheckOutcome, Pass};
 use redisraft_frontend::slots::span::Span;
-use redisraft_frontend::slots::KEY;
 use redisraft_net::Tag;
 use redisraft_resp::key_slot;
 

@@ -1,6 +1,6 @@
 //! `RAFT.STATUS ALL` and `RAFT.HEALTH ALL`: connects `crates/groups/src/status/` to the server.
 
-use crate::redis::admin::{replies, requests, Admin};
+use crate::redis::admin::{Admin, replies, requests};
 use crate::redis::sys::api::{Ctx, Done};
 use redisraft_groups::status::{self, Question, TIMEOUT};
 use redisraft_groups::steps::NO_GROUP;
@@ -16,12 +16,12 @@ pub fn answer(ctx: &Ctx, state: &'static Admin, question: Question) -> Done {
     let map = match serving.slots.map() {
         // The server runs `RAFT.HEALTH` even during a slow script, but cannot block a client then.
         _ if serving.is_in_command() => {
-            return ctx.reply_error("BUSY this node runs a slow command: ask another one")
+            return ctx.reply_error("BUSY this node runs a slow command: ask another one");
         }
         Some(map) => map,
         None if !serving.roles.is_member() => return ctx.reply_error(NO_CLUSTER),
         None if status.node_role.is_witness => {
-            return ctx.reply_error("ERR a witness has no map of slots: ask a node with a dataset")
+            return ctx.reply_error("ERR a witness has no map of slots: ask a node with a dataset");
         }
         None if serving.is_loading(ctx) => return ctx.reply_error(LOADING),
         None => return ctx.reply_error(&format!("ERR {NO_GROUP}")),

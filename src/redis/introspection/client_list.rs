@@ -1,11 +1,11 @@
 //! `CLIENT LIST` with the named clients of the other servers, on a server that poses as a plain one.
 
 use crate::redis::acl;
-use crate::redis::clients::{registry, Serving};
+use crate::redis::clients::{Serving, registry};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use redisraft_frontend::registry::{Listing, Outcome, Request};
 use redisraft_model::replies::tree::Tree;
-use redisraft_resp::{parse_part, Part};
+use redisraft_resp::{Part, parse_part};
 
 /// `words`: `RAFT.TOPOLOGY` and the wrapped command, which is `listing`.
 pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], listing: Listing) -> Done {

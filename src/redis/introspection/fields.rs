@@ -1,7 +1,7 @@
 //! Gathers the values of `INFO raft` and `RAFT.INFO`. `introspection/info/` has the fields.
 
 use crate::redis::config::certificates;
-use crate::redis::introspection::{current_status, health, Views};
+use crate::redis::introspection::{Views, current_status, health};
 use crate::redis::sys::output;
 use redisraft_introspection::info::{self, Build, Field};
 use redisraft_introspection::status::Overview;
@@ -69,8 +69,7 @@ pub fn at_crash(bridge: &Bridge) -> Vec<Field> {
 
 /// After an error in the feed the server exits (see `server_settings`) without saying what to do. The module is not told the cause
 /// of a crash, so it logs this advice for every crash of a follower.
-const CANNOT_EXECUTE: &str =
-    "if the server ends because it was sending an error to its master, which is the raft log: it cannot execute what \
+const CANNOT_EXECUTE: &str = "if the server ends because it was sending an error to its master, which is the raft log: it cannot execute what \
      the other nodes have. Its log and snapshot are whole. Look for 'sending an error' above, and start it with the \
      settings, modules and version of the others (databases, proto-max-bulk-len). If no node can, \
      raft.skip-failing-commands yes leaves such commands out";

@@ -2,13 +2,13 @@
 
 use crate::redis::admin::Admin;
 use crate::redis::config::module_settings;
-use crate::redis::introspection::{all_groups, Views};
+use crate::redis::introspection::{Views, all_groups};
 use crate::redis::sys::api::{self, Ctx, Done, Str};
 use redisraft_groups::status::Question;
 use redisraft_introspection::health;
 use redisraft_introspection::status::advice::{self, Advice};
 use redisraft_introspection::status::names::Name;
-use redisraft_introspection::status::{gateways, groups, latency, map, table, Overview};
+use redisraft_introspection::status::{Overview, gateways, groups, latency, map, table};
 use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::replies::errors::GATEWAY;
 use redisraft_model::status::Status;
@@ -21,7 +21,7 @@ pub fn health_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
         [_, word, ..]
             if status.gateway.is_some() && ["without", "cluster", "all"].iter().any(|it| word.is(it)) =>
         {
-            return ctx.reply_error(&format!("ERR {GATEWAY}"))
+            return ctx.reply_error(&format!("ERR {GATEWAY}"));
         }
         [_, word, nodes @ ..] if word.is("without") => return without(ctx, &status, nodes),
         [_, word] if word.is("all") => return all_groups::answer(ctx, state, Question::Health),
@@ -36,7 +36,7 @@ pub fn health_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
             return match Overview::of(&status).health(&own_verdict(state, &status)) {
                 Ok(()) => ctx.reply_status("healthy"),
                 Err(reasons) => ctx.reply_error(&format!("UNHEALTHY {reasons}")),
-            }
+            };
         }
         _ => return ctx.reply_error("ERR RAFT.HEALTH takes READY, LIVE, LEADER, CLUSTER, ALL or WITHOUT"),
     };

@@ -5,11 +5,11 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, OwnedStr};
 use redisraft_frontend::gateways::tap_rights::JOIN;
-use redisraft_frontend::shared_config::join_login::{restart_risk, Account};
+use redisraft_frontend::shared_config::join_login::{Account, restart_risk};
 use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::settings::Settings;
 use std::cell::Cell;
-use std::sync::mpsc::{sync_channel, Receiver, SyncSender};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 /// A user and a password, if a password is set.
 type Credentials = Option<(String, String)>;

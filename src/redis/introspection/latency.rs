@@ -3,12 +3,12 @@
 
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx};
+use redisraft_introspection::status::Overview;
 use redisraft_introspection::status::clocks::ClockWatch;
 use redisraft_introspection::status::latency::slowlog::SlowLog;
 use redisraft_introspection::status::latency::watch::Watch;
-use redisraft_introspection::status::latency::window::{Second, Window, SECOND_US};
-use redisraft_introspection::status::latency::{diagnosis, MIN_THRESHOLD_US};
-use redisraft_introspection::status::Overview;
+use redisraft_introspection::status::latency::window::{SECOND_US, Second, Window};
+use redisraft_introspection::status::latency::{MIN_THRESHOLD_US, diagnosis};
 use redisraft_machine::network::Segments;
 use redisraft_machine::scheduler::{RunQueue, Throttle};
 use redisraft_model::bridge::meters::Reading;

@@ -1,7 +1,7 @@
 //! `PUBSUB` for the whole cluster, on a server that poses as a plain one.
 
 use crate::redis::acl;
-use crate::redis::clients::{registry, Serving};
+use crate::redis::clients::{Serving, registry};
 use crate::redis::sys::api::{Ctx, Done, Str};
 use redisraft_frontend::registry::{Outcome, Query, Request};
 use redisraft_model::replies::errors::no_leader;

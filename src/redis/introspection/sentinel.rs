@@ -1,10 +1,10 @@
 //! Sentinel clients on the data port: the `SENTINEL` command and its events.
 
 use crate::redis::clients::wait::{self, Attempt};
-use crate::redis::clients::{gate, send_away, Serving};
+use crate::redis::clients::{Serving, gate, send_away};
 use crate::redis::config::module_settings;
 use crate::redis::introspection::{current_status, topology};
-use crate::redis::sys::api::{client_list, timers, Ctx, Done, Str};
+use crate::redis::sys::api::{Ctx, Done, Str, client_list, timers};
 use redisraft_frontend::gate::{Message, Origin};
 use redisraft_introspection::sentinel::events::Observer;
 use redisraft_introspection::sentinel::views::{Port, View};

@@ -2,20 +2,20 @@
 
 use crate::redis::acl;
 use crate::redis::clients::wait::{self, Attempt};
-use crate::redis::clients::{registry, send_away, Serving};
+use crate::redis::clients::{Serving, registry, send_away};
 use crate::redis::config::module_settings;
-use crate::redis::introspection::{client_list, current_status, fields, pubsub, Views};
+use crate::redis::introspection::{Views, client_list, current_status, fields, pubsub};
 use crate::redis::sys::api::{CallReply, Ctx, Done, How, Str};
 use crate::redis::sys::internals::hello;
 use redisraft_frontend::clients::library::Looks;
 use redisraft_frontend::command_table::Class;
 use redisraft_frontend::registry::{Listing, Outcome, Query, Request};
 use redisraft_introspection::info::metrics;
-use redisraft_introspection::{cluster, dataset, replication, Answer};
+use redisraft_introspection::{Answer, cluster, dataset, replication};
 use redisraft_model::replies::errors::NO_CLUSTER;
 use redisraft_model::replies::tree::Tree;
 use redisraft_model::status::{State, Status};
-use redisraft_resp::{parse_part, Part};
+use redisraft_resp::{Part, parse_part};
 
 /// `words`: `RAFT.TOPOLOGY` and the wrapped command.
 pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -> Done {
@@ -60,16 +60,16 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
     send_away::exempt(&state.clients, ctx.client_id());
     match name.as_slice() {
         b"cluster" if status.gateway.is_some() => {
-            return ctx.reply_error("ERR This instance has cluster support disabled")
+            return ctx.reply_error("ERR This instance has cluster support disabled");
         }
         b"cluster" => {
             let map = state.slots.map();
             let mut answer =
                 cluster::answer(&status, map.as_deref(), &arguments, announces_tls(ctx, &status));
-            if let (Answer::Now(Tree::Verbatim(text)), [subcommand]) = (&mut answer, &arguments[..]) {
-                if subcommand.eq_ignore_ascii_case(b"info") {
-                    text.push_str(&metrics::lines(&fields::all(views), &status));
-                }
+            if let (Answer::Now(Tree::Verbatim(text)), [subcommand]) = (&mut answer, &arguments[..])
+                && subcommand.eq_ignore_ascii_case(b"info")
+            {
+                text.push_str(&metrics::lines(&fields::all(views), &status));
             }
             return wait::reply_or_wait(ctx, state, (answer, attempt), move |ctx, words| {
                 run(ctx, views, words, Attempt::Last)

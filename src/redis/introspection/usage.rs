@@ -1,7 +1,7 @@
 //! Tells the thread that watches the room for snapshots what only the server knows of its memory.
 
-use crate::redis::sys::api::info::Section;
 use crate::redis::sys::api::Ctx;
+use crate::redis::sys::api::info::Section;
 use redisraft_machine::disks;
 use redisraft_machine::room::Usage;
 use redisraft_model::bridge::Bridge;

@@ -7,11 +7,11 @@ use linearizability::Operation;
 
 use crate::plan::Moment;
 use crate::record::Record;
-use crate::session::{is_refusal, Outcome, Session};
+use crate::session::{Outcome, Session, is_refusal};
 use crate::threads::lock;
 use crate::violation::{Result, Violation};
-use crate::workload::{Task, Workload, Wrapping, MEMBERS_PER_LOCK};
-use cluster::{encode, Value};
+use crate::workload::{MEMBERS_PER_LOCK, Task, Workload, Wrapping};
+use cluster::{Value, encode};
 
 /// The beginning of a script, which must end with [`RETURN_COUNT`].
 const WRITE_ALL: &str = "redis.call('SET', KEYS[1], ARGV[1]) local count = redis.call('INCR', KEYS[2]) \

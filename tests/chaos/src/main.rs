@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Parser;
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::fleet::{former_module, has_io_threads};
-use redisraft_chaos::plan::{FormerRelease, Plan, Scale, KINDS};
+use redisraft_chaos::plan::{FormerRelease, KINDS, Plan, Scale};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-use linearizability::{judge, Event, Operation, Verdict};
+use linearizability::{Event, Operation, Verdict, judge};
 use redisraft_sim::history::History;
 
 use crate::violation::{Result, Violation};

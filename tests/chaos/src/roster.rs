@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::judges::silence::Overdue;
 use crate::threads::lock;
 use crate::tls::Tls;
-use cluster::{free_port, Connection, Value};
+use cluster::{Connection, Value, free_port};
 
 #[derive(Clone, Copy)]
 struct Node {

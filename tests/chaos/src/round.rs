@@ -1,7 +1,7 @@
 //! One run: a fresh cluster, clients, rounds of faults, and what must hold after each.
 
 use std::fs;
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use crate::effects::{
 use crate::features::Feature;
 use crate::fleet::Fleet;
 use crate::judges::caches::{Caches, MAX_STALE, MODES};
-use crate::judges::deadlines::{Deadlines, BOUNDS};
+use crate::judges::deadlines::{BOUNDS, Deadlines};
 use crate::judges::impatient::Impatients;
 use crate::judges::observer::Observer;
 use crate::judges::patient::Patients;
@@ -28,15 +28,15 @@ use crate::judges::scans::Scans;
 use crate::judges::watcher::{self, Watcher};
 use crate::judges::{backups, changes, health, logins, logs, resources, silence, warden};
 use crate::nemesis::{Nemesis, NewClient};
-use crate::plan::{Event, Plan, DROPS};
+use crate::plan::{DROPS, Event, Plan};
 use crate::record::Record;
 use crate::session::Session;
 use crate::summary::Summary;
-use crate::threads::{lock, within, Worker};
-use crate::violation::{setup_failed, Result, Violation};
+use crate::threads::{Worker, lock, within};
+use crate::violation::{Result, Violation, setup_failed};
 use crate::workload::{Kind, Workload};
 use cluster::machine::{drop_only, is_in_private_network};
-use cluster::{is_native, PATIENCE};
+use cluster::{PATIENCE, is_native};
 
 /// Replies for which a client waits for so long, each client one of them: a patient one meets a leader that stood still.
 const REPLY_TIMEOUTS_MS: [u64; 3] = [700, 3_000, 8_000];

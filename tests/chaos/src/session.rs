@@ -1,8 +1,8 @@
 //! One connection of a client: it follows redirections, and knows of each request what became of it.
 
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redisraft_model::replies::errors::{LOST_LEADERS, NO_LEADER, STOPPED_LEADER};
@@ -10,7 +10,7 @@ use redisraft_net::ONLY_FOR_NODES;
 use redisraft_sim::random::Random;
 
 use crate::roster::Roster;
-use cluster::{encode, Connection, Value};
+use cluster::{Connection, Value, encode};
 
 /// What became of a request.
 #[derive(Debug)]

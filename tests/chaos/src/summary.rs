@@ -12,7 +12,7 @@ use crate::features::{self, Feature, Features};
 use crate::fleet::{former_module, has_io_threads};
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
-use crate::plan::{FormerRelease, Plan, DROPS, FULL_ROLLBACK, KINDS, OTHER_RELEASE};
+use crate::plan::{DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan};
 use crate::record::Record;
 use crate::shim::Control;
 use crate::violation::{Result, Violation};

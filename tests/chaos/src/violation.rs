@@ -72,7 +72,9 @@ pub enum Violation {
     GatewayMemory { bytes: u64, limit: u64 },
     #[error("node {node} still has {count} connections long after the last client, such as: {first}")]
     IdleConnections { node: usize, count: usize, first: String },
-    #[error("node {node} says Healthy after {seconds:.1} s without an answered write, from {began:.1} s of its round on")]
+    #[error(
+        "node {node} says Healthy after {seconds:.1} s without an answered write, from {began:.1} s of its round on"
+    )]
     FalseHealth { node: usize, seconds: f64, began: f64 },
     #[error("the run proves nothing: {0}")]
     Vacuous(String),

@@ -22,11 +22,7 @@ pub enum Kind {
 
 impl Kind {
     pub fn of(bundle: u32) -> Kind {
-        if bundle.is_multiple_of(2) {
-            Kind::Data
-        } else {
-            Kind::Lock
-        }
+        if bundle.is_multiple_of(2) { Kind::Data } else { Kind::Lock }
     }
 }
 

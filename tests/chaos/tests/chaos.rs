@@ -10,7 +10,7 @@ use cluster::{require, seconds, serial};
 use redisraft_chaos::features::{self, Feature};
 use redisraft_chaos::fleet::former_module;
 use redisraft_chaos::plan::{
-    Event, Fault, Manner, Plan, Poison, Scale, Scope, Stored, Target, Via, STALL_LIMIT,
+    Event, Fault, Manner, Plan, Poison, STALL_LIMIT, Scale, Scope, Stored, Target, Via,
 };
 use redisraft_chaos::summary::Summary;
 use redisraft_chaos::{effects, round};

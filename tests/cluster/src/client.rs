@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use super::wire::{Connection, Value};
 use super::PATIENCE;
+use super::wire::{Connection, Value};
 
 /// Why a command has no reply.
 #[derive(Clone, Debug)]

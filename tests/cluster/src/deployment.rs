@@ -1,6 +1,6 @@
 //! Several clusters that share the slots.
 
-use super::{wait_for, Client, Cluster, Options, Value, PATIENCE};
+use super::{Client, Cluster, Options, PATIENCE, Value, wait_for};
 
 /// The groups are named `a`, `b` and so on, in their order.
 pub struct Deployment {

@@ -9,10 +9,10 @@ use super::client::Client;
 use super::load::{Load, Report};
 use super::ports::peer_port;
 use super::proxy::{Fault, Proxy};
-use super::server::{mixed_in, Server, Setup};
+use super::server::{Server, Setup, mixed_in};
 use super::wait::poll;
-use super::wire::{encode, Connection, Value};
-use super::{holds_within, wait_for, PATIENCE};
+use super::wire::{Connection, Value, encode};
+use super::{PATIENCE, holds_within, wait_for};
 
 /// How to start a cluster.
 #[derive(Clone, Debug)]

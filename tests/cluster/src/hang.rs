@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use nix::libc::{c_long, SYS_futex, SYS_write, FUTEX_PRIVATE_FLAG, FUTEX_WAKE};
+use nix::libc::{FUTEX_PRIVATE_FLAG, FUTEX_WAKE, SYS_futex, SYS_write, c_long};
 use nix::sys::ptrace::{self, Options};
-use nix::sys::wait::{waitpid, WaitPidFlag};
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
 /// A thread that only computes is stopped anywhere after so many tries.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use linearizability::{judge, Event, Operation, Verdict};
+use linearizability::{Event, Operation, Verdict, judge};
 
 use super::client::{Client, Failure};
 use super::wire::Value;

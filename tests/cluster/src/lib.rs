@@ -47,17 +47,17 @@ pub use built::module_library;
 pub use client::{Client, Failure};
 pub use deployment::Deployment;
 pub use filler::Filler;
-pub use group::{parse_info, Cluster, Info, Options, CALM};
+pub use group::{CALM, Cluster, Info, Options, parse_info};
 pub use hang::Hung;
 pub use libraries::libraries;
 pub use ports::{free_port, peer_port};
 pub use proxy::{Fault, Proxy};
 pub use require::skip;
-pub use server::{can_mount, fetched_server, mixed_in, preferred_server, redis_server, server_name};
 pub use server::{Account, Server, Setup};
+pub use server::{can_mount, fetched_server, mixed_in, preferred_server, redis_server, server_name};
 pub use wait::{holds_within, wait_for};
-pub use watchdog::{serial, Serial};
-pub use wire::{encode, Connection, Value};
+pub use watchdog::{Serial, serial};
+pub use wire::{Connection, Value, encode};
 
 /// How long what must come may take at least: no test fails because the machine stood still for some seconds. Who
 /// tests that something does not come, or comes soon, uses [`holds_within`] or a clock of its own.
@@ -112,11 +112,7 @@ pub fn full_run() -> bool {
 
 /// Rounds of a fault loop: 8 by default, 20 with `FULL=1`.
 pub fn fault_rounds() -> usize {
-    if full_run() {
-        20
-    } else {
-        8
-    }
+    if full_run() { 20 } else { 8 }
 }
 
 pub const fn seconds(count: u64) -> Duration {

@@ -1,6 +1,6 @@
 //! Reads a server's own function libraries. They are part of its dataset, but `DEBUG DIGEST` covers only the keys.
 
-use crate::{parse_info, Value};
+use crate::{Value, parse_info};
 
 /// The code of each library, sorted. Returns `None` if the server does not answer.
 ///

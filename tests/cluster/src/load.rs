@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::client::{Client, Failure};
 use super::wire::Value;
-use super::{wait_for, PATIENCE};
+use super::{PATIENCE, wait_for};
 
 const COUNTER: &str = "load:counter";
 const PAIR: [&str; 2] = ["load:{pair}:a", "load:{pair}:b"];

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 
-use nix::sys::signal::{kill, Signal};
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::built::module_library;
 use super::machine::Machine;
 use super::wire::Connection;
-use super::{free_port, holds_within, wait_for, watchdog, PATIENCE};
+use super::{PATIENCE, free_port, holds_within, wait_for, watchdog};
 
 /// The server binary: `REDIS_SERVER`, or `redis-server` of the path.
 pub fn redis_server() -> String {

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::wire::{encode, Connection, Value};
-use super::{wait_for, Cluster, PATIENCE};
+use super::wire::{Connection, Value, encode};
+use super::{Cluster, PATIENCE, wait_for};
 
 /// How a client talks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! What clients write, and what must hold for them after each commit.
 
-use super::server::{expiry, Data, Execution, Key};
+use super::server::{Data, Execution, Key, expiry};
 use redisraft_frontend::keyspace::{LocalRedis, Maxmemory};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::Slots;

@@ -1,10 +1,10 @@
 //! One group: a committed log, a leader with a tail that may be lost, and perhaps a leader that was deposed.
 
 use super::clients::Write;
-use super::server::{array, Data, Execution, Key};
+use super::server::{Data, Execution, Key, array};
 use super::shared::Shared;
-use super::{Answer, Setup, Way, PAUSE_US};
-use redisraft_groups::call::{error_of, malformed, Action, To, Words};
+use super::{Answer, PAUSE_US, Setup, Way};
+use redisraft_groups::call::{Action, To, Words, error_of, malformed};
 use redisraft_groups::step::slices;
 use redisraft_groups::steps::{Context, Steps};
 use redisraft_model::status::{MemberStatus, Status};

@@ -21,12 +21,12 @@ mod server;
 mod shared;
 
 pub use clients::Write;
-pub use shared::{fingerprint, Shared};
+pub use shared::{Shared, fingerprint};
 
 use clients::Truth;
 use group::{Entry, Group, Leader, Request, Taken};
 use redisraft_frontend::slots::{Map, Node, Slots};
-use redisraft_groups::call::{error_of, Action, CallResult, Machine, To};
+use redisraft_groups::call::{Action, CallResult, Machine, To, error_of};
 use redisraft_groups::map_sync::MapSync;
 use redisraft_groups::mover::Mover;
 use redisraft_groups::step::Step;

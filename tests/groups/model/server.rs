@@ -1,11 +1,11 @@
 //! A dataset of counters, and the commands that the steps run on it.
 
-use super::shared::{fingerprint, Shared};
 use super::Setup;
+use super::shared::{Shared, fingerprint};
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_frontend::once;
-use redisraft_frontend::slots::{Hidden, Map, Slots, DATABASE, KEY};
-use redisraft_groups::call::{parse, text, words, Words};
+use redisraft_frontend::slots::{DATABASE, Hidden, KEY, Map, Slots};
+use redisraft_groups::call::{Words, parse, text, words};
 use redisraft_groups::steps::GroupServer;
 use redisraft_resp::Reply;
 use std::collections::BTreeMap;

@@ -11,4 +11,4 @@ mod search;
 mod tests;
 
 pub use model::{Event, Operation};
-pub use search::{judge, Verdict, MAX_OPERATIONS};
+pub use search::{MAX_OPERATIONS, Verdict, judge};

@@ -7,7 +7,7 @@
 //! exponential in their number. [`Puzzle`] reduces them first. A write whose value was read took effect before that
 //! read was answered. Writes whose values no other operation names are interchangeable, so they are only counted.
 
-use crate::model::{push, Event, Operation, State};
+use crate::model::{Event, Operation, State, push};
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -1,7 +1,7 @@
 //! Histories with known verdicts, and a comparison with a search that takes no shortcuts.
 
 use crate::model::State;
-use crate::{judge, Event, Operation, Verdict};
+use crate::{Event, Operation, Verdict, judge};
 use std::hash::{DefaultHasher, Hasher};
 
 fn at(sent_us: u64, answered_us: u64, operation: Operation) -> Event {

@@ -29,10 +29,12 @@
 //!
 //! The `unsafe` blocks call the server's API with the signatures of `redismodule.h`, under the server's lock.
 
-use std::ffi::{c_char, c_int, c_longlong, c_void, CStr};
+#![allow(unsafe_op_in_unsafe_fn, reason = "nearly each line of a callback is unsafe")]
+
+use std::ffi::{CStr, c_char, c_int, c_longlong, c_void};
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -349,7 +351,7 @@ unsafe fn keep_function(context: Object, slot: usize) -> c_int {
     #[repr(C)]
     struct Event(u64, u64);
     const EVENT_LOOP: Event = Event(15, 1);
-    extern "C" {
+    unsafe extern "C" {
         fn dlsym(library: Object, name: Text) -> Object;
     }
     extern "C" fn restore(_: Object, _: Event, _: u64, _: Object) {
@@ -390,7 +392,7 @@ const WITH_TYPES: [(&CStr, &CStr, c_int); 6] = [
 
 /// # Safety
 /// `context` is the server's, whose first word is its function `GetApi`.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn RedisModule_OnLoad(context: Object, words: *const Object, count: c_int) -> c_int {
     type Callback = extern "C" fn(Object, c_int, Text, Object) -> c_int;
     GET_API.get_or_init(|| *context.cast::<GetApi>());

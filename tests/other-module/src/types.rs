@@ -16,8 +16,8 @@
 //! | `OTHER.LIST key`, `JSON.GET key`, `TOPK.LIST key ..` | read the list as a text |
 //! | `TS.RANGE key from ..`, `TS.INFO key` | read it as samples, and nothing |
 
-use super::{bytes_of, find, Context, Handler, Object, Text, READ, WRITE};
-use std::ffi::{c_int, c_longlong, CStr};
+use super::{Context, Handler, Object, READ, Text, WRITE, bytes_of, find};
+use std::ffi::{CStr, c_int, c_longlong};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use job::{Job, Outcome};
-use parts::{Part, ALL, LINTS, QUICK};
+use parts::{ALL, LINTS, Part, QUICK};
 use queue::Queue;
 use report::Report;
 

@@ -71,25 +71,21 @@ const FORMAT: Part =
     command("format", 1, "cargo fmt --all --check && cargo fmt --manifest-path fuzz/Cargo.toml --check");
 
 /// The tests of what the module does differently on each kind of server. `scripts/checks/matrix.sh` runs all tests on all servers.
-const ON_EACH_SERVER: &str =
-    "commands:: failover::killing_the_leader forwarding_bounds:: forwarding_faults:: gate:: leaks:: modules:: native:: once:: \
+const ON_EACH_SERVER: &str = "commands:: failover::killing_the_leader forwarding_bounds:: forwarding_faults:: gate:: leaks:: modules:: native:: once:: \
     gateway_settings::gateway_serves_with_and receipts:: reply_bounds:: secrets:: slots::fences start:: tracking:: \
     gateway_writes::cache_is_told gateway_writes::subscriber_gets";
 /// Debian 12 has Redis 7.0, on which the module executes each command itself.
-const ON_INSTALLED: &str =
-    "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock \
+const ON_INSTALLED: &str = "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock \
     restore::an_expiry tutorial::";
 /// The skipped tests choose Valkey by themselves, so the part `server` runs them there.
-const ON_VALKEY: &str =
-    "io_threads:: pause:: pipelines::with_io waiting_pipelines:: a_voter_ends_at_a_command \
+const ON_VALKEY: &str = "io_threads:: pause:: pipelines::with_io waiting_pipelines:: a_voter_ends_at_a_command \
     --skip survives_an_earlier_write --skip unchecked_server_tests_itself --skip pipelined_command_without_its_key";
 
 /// Debian has the source of Redis 8.0.
 const REDIS_SUITE: &str = "QUICK=1 NODES=3 scripts/checks/redis-suite.sh \
     unit/{bitfield,functions,introspection-2,keyspace,multi,pause,pubsub,tracking,type/incr} \
     && QUICK=1 NODES=gateway scripts/checks/redis-suite.sh unit/{multi,type/incr}";
-const UNIT_TESTS: &str =
-    "cargo_test --lib --bins --test groups --test log --test stored --test tidy --test transcripts \
+const UNIT_TESTS: &str = "cargo_test --lib --bins --test groups --test log --test stored --test tidy --test transcripts \
     --test seeds --test usage --test refusals --example consensus --example corpus --example counter";
 
 /// In the order in which they start. Long jobs come first, so that the run ends with short ones on all cores.

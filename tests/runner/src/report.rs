@@ -103,9 +103,5 @@ fn reasons(output: &str) -> Vec<&str> {
     let panics = (0..lines.len())
         .filter(|at| lines[*at].starts_with("thread '") && lines[*at].contains("panicked at"));
     let found: Vec<&str> = panics.flat_map(|at| lines[at..].iter().take(4).copied()).collect();
-    if found.is_empty() {
-        lines[lines.len().saturating_sub(10)..].to_vec()
-    } else {
-        found
-    }
+    if found.is_empty() { lines[lines.len().saturating_sub(10)..].to_vec() } else { found }
 }

@@ -5,7 +5,7 @@ use super::back_up;
 use crate::groups::points::take_point;
 use crate::manual::block;
 use cluster::damage::raftlog_tool;
-use cluster::{seconds, serial, wait_for, Deployment, Options, Server, Setup, PATIENCE};
+use cluster::{Deployment, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;

@@ -3,7 +3,7 @@
 use super::{listed, lone_node, wait_logged, wait_saved};
 use crate::restore::next_second;
 use cluster::damage::raftlog_tool;
-use cluster::{redis_server, seconds, serial, wait_for, Server, Setup, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, redis_server, seconds, serial, wait_for};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -4,7 +4,7 @@ use super::slices::wait_for_agreement;
 use super::{compare, stray_module};
 use crate::effects::send_all;
 use crate::upgrade::released_module;
-use cluster::{fetched_server, seconds, serial, wait_for, Cluster, Options, CALM, PATIENCE};
+use cluster::{CALM, Cluster, Options, PATIENCE, fetched_server, seconds, serial, wait_for};
 
 fn options(directory: &tempfile::TempDir, size: usize) -> Options {
     Options {

@@ -1,7 +1,7 @@
 //! The periodic comparison reads the datasets in slices, unnoticed, and names the key that differs.
 
 use super::stray_module;
-use cluster::{fetched_server, parse_info, require, seconds, serial, wait_for, CALM, PATIENCE};
+use cluster::{CALM, PATIENCE, fetched_server, parse_info, require, seconds, serial, wait_for};
 use cluster::{Cluster, Connection, Options, Value};
 
 /// Short and long values of each type. Long ones have several parts.
@@ -56,14 +56,13 @@ fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnotice
     let mut cluster = Cluster::start_with(&options(&directory, 2));
     require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let encodings =
-        "CONFIG SET hash-max-listpack-entries 0 zset-max-listpack-entries 0 set-max-intset-entries 0 \
+    let encodings = "CONFIG SET hash-max-listpack-entries 0 zset-max-listpack-entries 0 set-max-intset-entries 0 \
         list-max-listpack-size 2 list-compress-depth 1 stream-node-max-entries 3";
     assert!(cluster.connect(follower).run(encodings).is_ok());
     let mut connection = cluster.connect(leader);
-    assert!(connection
-        .run("CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0")
-        .is_ok());
+    assert!(
+        connection.run("CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0").is_ok()
+    );
     assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
     assert_eq!(cluster.client().repeat(&["EVAL", FILL, "0"]).integer(), 1);
     let fields_expire = run_if_known(&mut connection, "HEXPIRE short:hash 9999 FIELDS 1 1");
@@ -100,9 +99,9 @@ fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnotice
     assert_eq!((uses(&mut connection), after), before);
     assert_eq!(listener.run("PING").array()[0].text(), "pong", "it has heard nothing");
     assert_eq!(cluster.field(leader, "raft_digest_last_difference"), "");
-    assert!([leader, follower]
-        .iter()
-        .all(|node| cluster.number(*node, "raft_digest_slice_max_microseconds") > 0));
+    assert!(
+        [leader, follower].iter().all(|node| cluster.number(*node, "raft_digest_slice_max_microseconds") > 0)
+    );
 
     let changes = [
         (true, "SETRANGE long:string 139999 x"),

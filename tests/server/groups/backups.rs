@@ -4,7 +4,7 @@ use super::refuses;
 use crate::backups::back_up;
 use crate::restore::restore;
 use crate::sharing::users;
-use cluster::{seconds, serial, slow_script, wait_for, Cluster, Deployment, Options, PATIENCE};
+use cluster::{Cluster, Deployment, Options, PATIENCE, seconds, serial, slow_script, wait_for};
 
 fn options() -> Options {
     Options { size: 1, module_arguments: vec!["share-config=yes".into()], ..Options::default() }

@@ -3,7 +3,7 @@
 use super::form::{apart, assert_keys, command, form, refuse, send, set_keys, single};
 use crate::sharing::users;
 use cluster::damage::raftlog_tool;
-use cluster::{seconds, serial, wait_for, Cluster, Deployment, Options, PATIENCE};
+use cluster::{Cluster, Deployment, Options, PATIENCE, seconds, serial, wait_for};
 use redisraft_backup::{Catalog, Writer};
 use redisraft_storage::log::disk::SystemDisk;
 use redisraft_storage::log::{Entry, Kind};

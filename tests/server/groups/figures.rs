@@ -10,8 +10,8 @@
 //! | `APART=1` | each group has one core, and the target's files are in memory, so the source shares nothing with it |
 
 use super::small;
+use cluster::{Client, Cluster, Connection, Deployment, Options, PATIENCE, Server, Setup};
 use cluster::{fetched_server, millis, number_of, seconds, serial, wait_for};
-use cluster::{Client, Cluster, Connection, Deployment, Options, Server, Setup, PATIENCE};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -150,12 +150,9 @@ fn cpu_of_a_pipelined_get_by_the_number_of_groups() {
         let before_us = server.threads_us()["main"];
         let arguments =
             format!("-h 127.0.0.1 -p {} -q -c 8 -P 64 -n {GETS} GET key:000000000001", server.port());
-        assert!(Command::new("redis-benchmark")
-            .args(arguments.split(' '))
-            .output()
-            .unwrap()
-            .status
-            .success());
+        assert!(
+            Command::new("redis-benchmark").args(arguments.split(' ')).output().unwrap().status.success()
+        );
         (server.threads_us()["main"] - before_us) * 1000 / GETS
     };
     let mut rounds = [(); 15].map(|()| all.each_ref().map(cost_ns));

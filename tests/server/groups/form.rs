@@ -3,8 +3,8 @@
 
 use crate::backups::back_up;
 use crate::upgrade::released_module;
+use cluster::{Cluster, Deployment, Options, PATIENCE, Server, Setup, Value};
 use cluster::{encode, millis, number_of, seconds, serial, wait_for};
-use cluster::{Cluster, Deployment, Options, Server, Setup, Value, PATIENCE};
 use redisraft_frontend::slots::{Map, Slots};
 use redisraft_resp::key_slot;
 

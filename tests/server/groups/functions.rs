@@ -2,7 +2,7 @@
 
 use super::held::HeldMove;
 use super::{refuses, small};
-use cluster::{seconds, serial, Deployment};
+use cluster::{Deployment, seconds, serial};
 
 const OTHER_CODE: &str = "the library 'shop' has other code at the target";
 

@@ -3,7 +3,7 @@
 //! A source has one fence at a time. The test plays a group `c` that has fenced slot 0 of `a`, so the move of all other
 //! slots to `b` copies round after round, and cannot end.
 
-use cluster::{wait_for, Deployment, PATIENCE};
+use cluster::{Deployment, PATIENCE, wait_for};
 use redisraft_frontend::slots::{Map, Slots};
 
 pub struct HeldMove {

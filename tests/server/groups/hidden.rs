@@ -1,9 +1,9 @@
 //! What subscribers and readers of `RAFT.CHANGES` learn of keys that move.
 
-use super::held::{step, HeldMove};
+use super::held::{HeldMove, step};
 use crate::changes::Consumer;
 use crate::restore::restore;
-use cluster::{serial, slow_script, wait_for, Cluster, Connection, Deployment, Options, PATIENCE};
+use cluster::{Cluster, Connection, Deployment, Options, PATIENCE, serial, slow_script, wait_for};
 use redisraft_frontend::slots::{Map, Slots};
 use redisraft_resp::key_slot;
 

@@ -1,8 +1,8 @@
 //! What happens to keys and to nodes between the first copy of a key and the fence.
 
-use super::held::{wait_copied, HeldMove};
+use super::held::{HeldMove, wait_copied};
 use super::small;
-use cluster::{serial, wait_for, Cluster, Deployment, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Deployment, Options, PATIENCE, Server, Setup, serial, wait_for};
 
 /// A write before the move, one after its keys were copied, and a read that shows the second one. `#` is the row's hash tag.
 const CHANGES: [[&str; 3]; 14] = [

@@ -1,6 +1,6 @@
 //! A message reaches the subscribers of all groups.
 
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Deployment, PATIENCE};
+use cluster::{Cluster, Connection, Deployment, PATIENCE, seconds, serial, wait_for};
 
 /// Each subscriber's next messages are these. One that came twice would show at the next call.
 #[track_caller]

@@ -1,7 +1,7 @@
 //! What a move carries, and when it fails.
 
 use super::{refuses, small};
-use cluster::{millis, serial, Cluster, Deployment, Fault, Options};
+use cluster::{Cluster, Deployment, Fault, Options, millis, serial};
 use redisraft_resp::key_slot;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -1,8 +1,8 @@
 //! `RAFT.GROUP` and `RAFT.SLOTS` as an administrator meets them.
 
-use super::held::{step, HeldMove};
+use super::held::{HeldMove, step};
 use super::{refuses, small};
-use cluster::{fetched_server, serial, wait_for, Cluster, Deployment, Options, PATIENCE};
+use cluster::{Cluster, Deployment, Options, PATIENCE, fetched_server, serial, wait_for};
 
 const LIBRARY: &str = "#!lua name=tools\nredis.register_function('one', function() return 1 end)";
 

@@ -2,7 +2,7 @@
 
 use super::{refuses, small};
 use crate::restore::{confirm, expect, next, restore};
-use cluster::{seconds, serial, Deployment};
+use cluster::{Deployment, seconds, serial};
 use redisraft_resp::key_slot;
 
 /// The hash tags of three slots. [`key`] pads each key, so that its name is longer than the part that a plan shows.

@@ -1,7 +1,7 @@
 //! A new group must have the same settings as the other groups, where clients would notice a difference.
 
 use super::{refuses, small};
-use cluster::{seconds, serial, wait_for, Cluster, Deployment, Options, CALM, PATIENCE};
+use cluster::{CALM, Cluster, Deployment, Options, PATIENCE, seconds, serial, wait_for};
 
 fn sharing(size: usize) -> Cluster {
     let arguments = CALM.iter().chain(&["share-config=yes", "move-pause=60000", "leader-wait-ms=60000"]);

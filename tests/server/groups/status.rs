@@ -4,7 +4,7 @@ use super::held::HeldMove;
 use super::small;
 use crate::backups::back_up;
 use crate::upgrade::released_module;
-use cluster::{holds_within, seconds, serial, slow_script, wait_for, Cluster, Deployment, Options, PATIENCE};
+use cluster::{Cluster, Deployment, Options, PATIENCE, holds_within, seconds, serial, slow_script, wait_for};
 
 /// Waits until the node's reply contains all `parts`. Each run of whitespace counts as one space.
 #[track_caller]

@@ -3,10 +3,10 @@
 use std::thread::sleep;
 use std::time::Instant;
 
-use cluster::{encode, millis, seconds, wait_for, PATIENCE};
+use cluster::{PATIENCE, encode, millis, seconds, wait_for};
 
-use super::client::{bulk, Client};
-use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, LEADER};
+use super::client::{Client, bulk};
+use super::stage::{CHOSEN, LEADER, Plan, Reads, Stage, on_each};
 use super::transports::{long_string, plans};
 use crate::sockets::Transport;
 

@@ -2,10 +2,10 @@
 
 use std::thread::sleep;
 
-use cluster::{millis, slow_script, wait_for, Fault, PATIENCE};
+use cluster::{Fault, PATIENCE, millis, slow_script, wait_for};
 
-use super::client::{bulk, contains, shown, Client};
-use super::stage::{on_each, Plan, Reads, Stage, FOLLOWER, LEADER, NATIVE, VALKEY};
+use super::client::{Client, bulk, contains, shown};
+use super::stage::{FOLLOWER, LEADER, NATIVE, Plan, Reads, Stage, VALKEY, on_each};
 
 const READING: Plan = Plan { reads: Reads::Unconfirmed, ..Plan::DEFAULT };
 const WITH_MODULE: Plan = Plan { other_module: true, ..READING };

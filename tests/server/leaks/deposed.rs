@@ -1,9 +1,9 @@
 //! A deposed leader releases the replies whose entries the next leader commits, and no others.
 
-use cluster::{wait_for, Fault, PATIENCE};
+use cluster::{Fault, PATIENCE, wait_for};
 
 use super::client::Client;
-use super::stage::{on_each, Plan, Stage, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
+use super::stage::{CHOSEN, FOLLOWER, LEADER, NATIVE, Plan, Stage, VALKEY, on_each};
 
 const OTHER: usize = 2;
 

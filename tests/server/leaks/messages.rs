@@ -1,9 +1,9 @@
 //! A message waits for the commit unless it is a client's plain `PUBLISH`, whoever else publishes and whenever.
 
-use cluster::{encode, wait_for, PATIENCE};
+use cluster::{PATIENCE, encode, wait_for};
 
-use super::client::{contains, shown, Client};
-use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, LEADER, NATIVE, VALKEY};
+use super::client::{Client, contains, shown};
+use super::stage::{CHOSEN, LEADER, NATIVE, Plan, Reads, Stage, VALKEY, on_each};
 
 const WITH_MODULE: Plan = Plan { other_module: true, reads: Reads::Unconfirmed, ..Plan::DEFAULT };
 

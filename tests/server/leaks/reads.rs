@@ -1,9 +1,9 @@
 //! What is answered while a write is uncommitted: reads of other keys, probes and messages.
 
-use cluster::{wait_for, Fault, PATIENCE};
+use cluster::{Fault, PATIENCE, wait_for};
 
-use super::client::{bulk, Client};
-use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
+use super::client::{Client, bulk};
+use super::stage::{CHOSEN, FOLLOWER, LEADER, NATIVE, Plan, Reads, Stage, VALKEY, on_each};
 
 fn plans() -> [Plan; 4] {
     [
@@ -14,8 +14,7 @@ fn plans() -> [Plan; 4] {
     ]
 }
 
-const LIBRARY: &str =
-    "#!lua name=reads\nredis.register_function('put', function(keys) return redis.call('SET', keys[1], 'new') end)";
+const LIBRARY: &str = "#!lua name=reads\nredis.register_function('put', function(keys) return redis.call('SET', keys[1], 'new') end)";
 
 #[test]
 fn a_read_waits_only_for_writes_of_its_own_keys() {

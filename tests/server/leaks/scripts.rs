@@ -2,7 +2,7 @@
 
 use cluster::Value;
 
-use super::stage::{on_each, Plan, CHOSEN, LEADER, VALKEY};
+use super::stage::{CHOSEN, LEADER, Plan, VALKEY, on_each};
 use super::table::entries;
 
 /// Calls the command in the first `ARGV[1]` of the other arguments, with none to nine of the words behind it.

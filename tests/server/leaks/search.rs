@@ -7,11 +7,11 @@
 //!
 //! `LEAK_SEED` draws other commands, and `LEAK_ROUNDS` gives more rounds.
 
-use cluster::{encode, number_of, wait_for, Connection, PATIENCE};
+use cluster::{Connection, PATIENCE, encode, number_of, wait_for};
 
-use super::client::{contains, frame_length, shown, Client};
-use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, LEADER, NATIVE, VALKEY};
-use super::workload::{prepare, Call, Workload};
+use super::client::{Client, contains, frame_length, shown};
+use super::stage::{CHOSEN, LEADER, NATIVE, Plan, Reads, Stage, VALKEY, on_each};
+use super::workload::{Call, Workload, prepare};
 
 const SESSIONS: usize = 24;
 /// In the value of the write with which half of the rounds begin.
@@ -26,8 +26,7 @@ const LISTENERS: [&str; 3] = [
 const BLOCKED: [&str; 3] =
     ["BLMOVE list:9 list:0 LEFT LEFT 0", "BZPOPMIN zset:9 0", "XREAD BLOCK 0 STREAMS stream:1 1-1"];
 /// Gives all of them something, whatever the round has left.
-const WAKE: &str =
-    "DEL list:9 list:0 zset:9 stream:1;SET string:0 a;RPUSH list:9 a;ZADD zset:9 1 a;XADD stream:1 * a a;\
+const WAKE: &str = "DEL list:9 list:0 zset:9 stream:1;SET string:0 a;RPUSH list:9 a;ZADD zset:9 1 a;XADD stream:1 * a a;\
     PUBLISH news end";
 
 struct Session {

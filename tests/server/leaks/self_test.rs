@@ -1,10 +1,10 @@
 //! A node proves its hold before it leads, and says so if it cannot.
 
-use cluster::{parse_info, seconds, serial, wait_for, Connection, Server, Setup, PATIENCE};
+use cluster::{Connection, PATIENCE, Server, Setup, parse_info, seconds, serial, wait_for};
 
-use super::stage::{on_each, Plan, Stage, LEADER};
+use super::stage::{LEADER, Plan, Stage, on_each};
 use super::transports::plans;
-use crate::certificates::{text, Authority};
+use crate::certificates::{Authority, text};
 use crate::sockets::Transport;
 
 fn field(connection: &mut Connection, name: &str) -> String {

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::thread::sleep;
 
+use cluster::{Cluster, Connection, Hung, Options, PATIENCE, Serial};
 use cluster::{fetched_server, is_native, millis, parse_info, preferred_server, seconds, serial, wait_for};
-use cluster::{Cluster, Connection, Hung, Options, Serial, PATIENCE};
 
 use super::client::Client;
 use crate::certificates::text;

@@ -2,7 +2,7 @@
 
 use cluster::{Connection, Value};
 
-use crate::effects::arguments::{find, Command};
+use crate::effects::arguments::{Command, find};
 
 pub struct Entry {
     pub command: Command,

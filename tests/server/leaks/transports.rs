@@ -1,9 +1,9 @@
 //! Replies are held and then arrive whole over TCP, a Unix socket and TLS, with and without I/O threads.
 
-use cluster::{encode, parse_info, wait_for, PATIENCE};
+use cluster::{PATIENCE, encode, parse_info, wait_for};
 
-use super::client::{bulk, pipeline, shown, Client};
-use super::stage::{on_each, Plan, Reads, Stage, CHOSEN, FOLLOWER, LEADER, NATIVE, VALKEY};
+use super::client::{Client, bulk, pipeline, shown};
+use super::stage::{CHOSEN, FOLLOWER, LEADER, NATIVE, Plan, Reads, Stage, VALKEY, on_each};
 use crate::sockets::Transport;
 
 /// Redis 7 uses its threads only for several clients at once.

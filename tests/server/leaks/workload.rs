@@ -1,8 +1,8 @@
 //! What the clients of the search send: commands of the whole table, with odd options, alone, in transactions and in scripts.
 
-use cluster::{wait_for, Connection, Value, PATIENCE};
+use cluster::{Connection, PATIENCE, Value, wait_for};
 
-use super::table::{entries, Entry};
+use super::table::{Entry, entries};
 use crate::effects::arguments::{Generator, Samples};
 
 pub type Words = Vec<Vec<u8>>;
@@ -27,12 +27,10 @@ const DISTURBING: &str = "shutdown debug save bgsave bgrewriteaof pfselftest con
     client|pause client|unblock script|kill function|kill module|load module|loadex module|unload sentinel|failover \
     cluster|failover hotkeys";
 /// They do not get exactly one reply. The server does not answer a failed `AUTH` behind an unsent reply.
-const UNCOUNTED: &str =
-    "subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe monitor multi quit \
+const UNCOUNTED: &str = "subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe monitor multi quit \
     auth hello client|reply sync psync replconf";
 /// Their replies differ from one time to the next, although the server has no tip that says so.
-const VARYING: &str =
-    "xinfo memory|usage object|refcount object|encoding lolwut vrandmember vinfo vlinks script \
+const VARYING: &str = "xinfo memory|usage object|refcount object|encoding lolwut vrandmember vinfo vlinks script \
     function|stats";
 
 const ODD_WORDS: [&str; 12] =

@@ -3,8 +3,8 @@
 use super::{assert_closed, listen};
 use crate::gateway::{ready, setup};
 use cluster::{
-    require, seconds, serial, wait_for, Cluster, Connection, Deployment, Fault, Options, Server, CALM,
-    PATIENCE,
+    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, require, seconds, serial,
+    wait_for,
 };
 use std::time::Duration;
 

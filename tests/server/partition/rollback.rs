@@ -4,11 +4,11 @@
 //! new one. `SEEDS=10` draws more.
 
 use crate::effects::arguments::{Command, Generator, Samples};
-use crate::effects::{commands_of, data_commands, prepare, samples, send_all, DESCRIBE};
+use crate::effects::{DESCRIBE, commands_of, data_commands, prepare, samples, send_all};
 use crate::implicit_deletions::Listener;
 use crate::upgrade::released_module;
+use cluster::{Cluster, Connection, Fault, Options, PATIENCE, Value};
 use cluster::{fetched_server, full_run, millis, number_of, seconds, serial, wait_for};
-use cluster::{Cluster, Connection, Fault, Options, Value, PATIENCE};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 type Words = Vec<Vec<u8>>;

@@ -19,8 +19,8 @@ mod workload;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use cluster::{CALM, Cluster, Options, PATIENCE, Server, Setup};
 use cluster::{holds_within, millis, number_of, preferred_server, seconds, serial, wait_for};
-use cluster::{Cluster, Options, Server, Setup, CALM, PATIENCE};
 
 use crate::sites::start_with_witness;
 use crate::sockets::Transports;

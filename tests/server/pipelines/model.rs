@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::workload::{message, shared_value, Command};
+use super::workload::{Command, message, shared_value};
 use crate::sockets::client::{bulk, shown};
 
 /// The errors that say that a command was not executed.
@@ -111,7 +111,11 @@ impl Model {
         match parsed {
             Some(number) if number > self.last_message => self.last_message = number,
             _ => {
-                return Err(format!("wrong bytes: after message {} comes {}", self.last_message, shown(push)))
+                return Err(format!(
+                    "wrong bytes: after message {} comes {}",
+                    self.last_message,
+                    shown(push)
+                ));
             }
         }
         Ok(())

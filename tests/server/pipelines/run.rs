@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread;
 
 use cluster::Server;
 
-use super::session::{Session, ENDINGS, STYLES};
-use super::workload::{shared_key, shared_value, Random, SHARED_LENGTHS};
+use super::session::{ENDINGS, STYLES, Session};
+use super::workload::{Random, SHARED_LENGTHS, shared_key, shared_value};
 use crate::sites::WITNESS;
 use crate::sockets::{Endpoint, Transport, Transports};
 
@@ -63,9 +63,11 @@ impl Run {
         }
         let mut client = cluster::Client::new(run.ports.clone());
         for length in SHARED_LENGTHS {
-            assert!(client
-                .repeat(&[b"SET".to_vec(), shared_key(length).into_bytes(), shared_value(length)])
-                .is_ok());
+            assert!(
+                client
+                    .repeat(&[b"SET".to_vec(), shared_key(length).into_bytes(), shared_value(length)])
+                    .is_ok()
+            );
         }
         run
     }

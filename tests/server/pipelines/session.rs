@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use cluster::{encode, millis, seconds, Connection};
+use cluster::{Connection, encode, millis, seconds};
 
 use super::model::{Model, Outcome};
 use super::run::{Listener, Run};
-use super::workload::{tagged, Command, Random, Workload};
-use crate::sockets::client::{frame_length, shown, Client};
+use super::workload::{Command, Random, Workload, tagged};
+use crate::sockets::client::{Client, frame_length, shown};
 
 /// A connection on which no byte moves for so long hangs. The gate gives a closed connection up after a minute, so a client
 /// that notices the close only then hangs too.

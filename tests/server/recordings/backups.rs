@@ -1,8 +1,8 @@
 //! Records the backup folders of a release, and tests that the current code can read them.
 
-use super::nodes::{copy, files, Nodes};
-use super::{recordings, Release};
-use cluster::{seconds, serial, wait_for, PATIENCE};
+use super::nodes::{Nodes, copy, files};
+use super::{Release, recordings};
+use cluster::{PATIENCE, seconds, serial, wait_for};
 use redisraft_backup::{Catalog, Moment};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -3,11 +3,11 @@
 //! the parts that `forms.rs` masks.
 
 use super::forms::{assert_delimiters, assert_proofs, assert_tags, form, untagged};
-use super::nodes::{files, Nodes, SOURCE, TARGET, WITNESS};
+use super::nodes::{Nodes, SOURCE, TARGET, WITNESS, files};
 use super::stored::SLOT;
-use super::tap::{address, peer_address, Call, Message};
-use super::{recordings, since_0_5, since_0_6, Release, RELEASES};
-use cluster::{require, seconds, serial, wait_for, Server, Setup, PATIENCE};
+use super::tap::{Call, Message, address, peer_address};
+use super::{RELEASES, Release, recordings, since_0_5, since_0_6};
+use cluster::{PATIENCE, Server, Setup, require, seconds, serial, wait_for};
 use redisraft_resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,12 +1,12 @@
 //! Records the directories of the deployment that `since_0_5.rs` has formed, and tests that the current module can use
 //! them.
 
-use super::conversations::{Story, JOINER};
-use super::frames::{wait_reported, METADATA_SINCE_0_5};
-use super::nodes::{copy, files, Nodes, GATEWAY, SOURCE, TARGET};
-use super::stored::{tap_whole_log, undo, CLUSTER_ID, SLOT};
+use super::conversations::{JOINER, Story};
+use super::frames::{METADATA_SINCE_0_5, wait_reported};
+use super::nodes::{GATEWAY, Nodes, SOURCE, TARGET, copy, files};
+use super::stored::{CLUSTER_ID, SLOT, tap_whole_log, undo};
 use super::tap::address;
-use super::{recordings, Release, RELEASES};
+use super::{RELEASES, Release, recordings};
 use cluster::{seconds, serial};
 use redisraft_backup::{Catalog, Moment};
 use redisraft_model::records::notifications::Classes;

@@ -4,10 +4,10 @@
 //! server's version. Some masked parts have checks of their own: proofs of the secret are recomputed, and slot maps and
 //! users must encode to the bytes that they were decoded from.
 
+use super::Release;
 use super::nodes::{SOURCE, WITNESS};
 use super::stored::CLUSTER_ID;
-use super::tap::{is_note, Call, Message};
-use super::Release;
+use super::tap::{Call, Message, is_note};
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_frontend::registry::Request;
 use redisraft_frontend::slots::Map;

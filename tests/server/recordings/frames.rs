@@ -1,16 +1,16 @@
 //! Stories in which the nodes of a cluster send each other frames of every kind. Only the recorder plays these stories.
 //! The test reads the recorded frames.
 
-use super::nodes::{copy, Nodes};
-use super::tap::{address, Message};
-use super::{recordings, Release};
-use crate::certificates::{settings, Authority};
+use super::nodes::{Nodes, copy};
+use super::tap::{Message, address};
+use super::{Release, recordings};
+use crate::certificates::{Authority, settings};
 use cluster::damage::flip_bit;
-use cluster::{free_port, wait_for, PATIENCE};
+use cluster::{PATIENCE, free_port, wait_for};
 use redisraft_model::dataset::rollback::MAX_STATE_BYTES;
 use redisraft_model::dataset::slices::{decode_items, encode_items};
 use redisraft_net::{FrameParser, OutFrame};
-use redisraft_node::frames::{kinds, Encoded, Frame, SliceFrame};
+use redisraft_node::frames::{Encoded, Frame, SliceFrame, kinds};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;

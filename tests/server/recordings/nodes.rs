@@ -1,11 +1,11 @@
 //! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its default id, and the last
 //! byte of its IP address.
 
-use super::stored::CLUSTER_ID;
-use super::tap::{address, peer_address, Service, Tap};
 use super::Release;
-use cluster::{holds_within, peer_port, wait_for, Client, Server, Setup, Value, PATIENCE};
-use nix::sys::signal::{kill, Signal};
+use super::stored::CLUSTER_ID;
+use super::tap::{Service, Tap, address, peer_address};
+use cluster::{Client, PATIENCE, Server, Setup, Value, holds_within, peer_port, wait_for};
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,8 +25,7 @@ pub const LOGS: [(u8, &str); 3] = [(SOURCE, "raftlog"), (WITNESS, "witness"), (T
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// The default arguments of the module, which `start` lets its caller override by name. The timeouts are long so that
 /// no step fails on a busy machine.
-const ARGUMENTS: &str =
-    "log-filename=raftlog log-segment-size=1mb election-timeout=1000 transfer-timeout=20000 \
+const ARGUMENTS: &str = "log-filename=raftlog log-segment-size=1mb election-timeout=1000 transfer-timeout=20000 \
     disk-stall-limit=0 move-pause=60000 cluster-name=recorded cluster-user=peer cluster-password=secret";
 
 pub struct Nodes {

@@ -1,8 +1,8 @@
 //! Records a release into `tests/fixtures/released/`. The README there has the command.
 
 use super::conversations::Story;
-use super::nodes::{copy, files, SOURCE};
-use super::{backups, formed, forms, frames, recording, stored, Release};
+use super::nodes::{SOURCE, copy, files};
+use super::{Release, backups, formed, forms, frames, recording, stored};
 use cluster::{seconds, serial};
 use redisraft_net::PROTOCOL_VERSION;
 use std::collections::BTreeMap;

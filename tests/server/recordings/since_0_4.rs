@@ -1,16 +1,16 @@
 //! The part of the [`Story`] that needs release 0.4: the comparison in slices, the subcommands of `RAFT.FORWARD`, and a
 //! gateway.
 
-use super::conversations::{Story, JOINER};
+use super::conversations::{JOINER, Story};
 use super::forms::{hex, hide_dotted};
 use super::frames::decode_all;
 use super::nodes::{GATEWAY, SOURCE, WITNESS};
-use super::tap::{address, peer_address, Message};
-use cluster::{encode, wait_for, Connection, PATIENCE};
-use redisraft_model::dataset::slices::{decode_items, encode_items, ItemDigest};
+use super::tap::{Message, address, peer_address};
+use cluster::{Connection, PATIENCE, encode, wait_for};
+use redisraft_model::dataset::slices::{ItemDigest, decode_items, encode_items};
 use redisraft_model::records::receipts::effects_length;
-use redisraft_model::tap::{name_of, TapResponse};
-use redisraft_node::frames::{kinds, Frame, SliceFrame};
+use redisraft_model::tap::{TapResponse, name_of};
+use redisraft_node::frames::{Frame, SliceFrame, kinds};
 use redisraft_resp::Reply;
 use redisraft_storage::log::Reader;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,12 @@
 //! A second [`Story`], which covers what release 0.5 has added. The story begins with a new cluster that is not yet a
 //! group, and that accepts shared forwarded batches. `formed.rs` records the directories that the story leaves.
 
-use super::conversations::{Story, JOINER};
-use super::nodes::{Nodes, GATEWAY, SOURCE, TARGET};
-use super::stored::SLOT;
-use super::tap::{address, Service};
 use super::Release;
-use cluster::{encode, Connection};
+use super::conversations::{JOINER, Story};
+use super::nodes::{GATEWAY, Nodes, SOURCE, TARGET};
+use super::stored::SLOT;
+use super::tap::{Service, address};
+use cluster::{Connection, encode};
 use std::fs;
 use std::path::PathBuf;
 

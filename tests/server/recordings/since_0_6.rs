@@ -3,14 +3,14 @@
 //! Timing decides whether a gateway's read is endorsed. So the story begins with a leader that appears to run release
 //! 0.5.1, and allows endorsements only for its last steps.
 
-use super::conversations::{kind, names, read, Story, JOINER};
+use super::conversations::{JOINER, Story, kind, names, read};
 use super::forms::untagged;
 use super::frames::wait_reported;
-use super::nodes::{Nodes, GATEWAY, SOURCE};
+use super::nodes::{GATEWAY, Nodes, SOURCE};
 use super::since_0_5::pipeline;
-use super::tap::{address, is_note, Call, Service};
-use super::{recordings, Release};
-use cluster::{wait_for, PATIENCE};
+use super::tap::{Call, Service, address, is_note};
+use super::{Release, recordings};
+use cluster::{PATIENCE, wait_for};
 use redisraft_resp::Reply;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,10 +1,10 @@
 //! Records the directories that a release leaves in the middle of a slot move, and tests that the current module can
 //! use them.
 
-use super::nodes::{copy, files, Nodes, GATEWAY, LOGS, SOURCE, TARGET, WITNESS};
+use super::nodes::{GATEWAY, LOGS, Nodes, SOURCE, TARGET, WITNESS, copy, files};
 use super::tap::address;
-use super::{recordings, Release, RELEASES};
-use cluster::{parse_info, seconds, serial, wait_for, Value, PATIENCE};
+use super::{RELEASES, Release, recordings};
+use cluster::{PATIENCE, Value, parse_info, seconds, serial, wait_for};
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::tap::{Heard, TapResponse};
 use std::path::{Path, PathBuf};

@@ -8,9 +8,9 @@
 //! would send to that release. The proxy also refuses the requests of `RAFT.FORWARD` beyond the [`Service`] that a
 //! story allows.
 
-use cluster::{encode, millis, wait_for, PATIENCE};
+use cluster::{PATIENCE, encode, millis, wait_for};
 use redisraft_net::Delimiter;
-use redisraft_resp::{parse_long_reply, Reply};
+use redisraft_resp::{Reply, parse_long_reply};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

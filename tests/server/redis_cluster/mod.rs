@@ -4,11 +4,11 @@ mod old;
 mod writers;
 
 use crate::manual::{block, follow, shut_down};
-use cluster::{number_of, seconds, serial, wait_for, Connection, Server, Setup, Value, PATIENCE};
-use old::{wait_linked, OldCluster};
+use cluster::{Connection, PATIENCE, Server, Setup, Value, number_of, seconds, serial, wait_for};
+use old::{OldCluster, wait_linked};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use writers::{Writer, COUNTERS};
+use writers::{COUNTERS, Writer};
 
 /// One key in the first half of the slots, and one key in the second half.
 const KEYS: [&str; 2] = ["b", "a"];

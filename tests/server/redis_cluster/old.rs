@@ -1,7 +1,7 @@
 //! A real Redis Cluster, of servers without the module.
 
 use crate::manual::with_file;
-use cluster::{wait_for, Server, Setup, Value, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, Value, wait_for};
 use redisraft_resp::key_slot;
 use tempfile::TempDir;
 

@@ -2,11 +2,11 @@
 //!
 //! Each answer must be one more than the last answer for that key. So a lost or doubled write fails the writer.
 
-use cluster::{millis, wait_for, PATIENCE};
+use cluster::{PATIENCE, millis, wait_for};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 

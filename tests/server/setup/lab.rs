@@ -6,8 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use cluster::machine::{name_machines, Machine};
-use cluster::{module_library, redis_server, wait_for, PATIENCE};
+use cluster::machine::{Machine, name_machines};
+use cluster::{PATIENCE, module_library, redis_server, wait_for};
 use tempfile::TempDir;
 
 use crate::manual::block;

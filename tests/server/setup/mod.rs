@@ -10,7 +10,7 @@ use std::process::Stdio;
 
 use cluster::machine::in_private_network;
 use cluster::{seconds, serial};
-use rcgen::{date_time_ymd, CertificateParams, Issuer, KeyPair};
+use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 
 use lab::Lab;
 

@@ -2,7 +2,7 @@
 
 use super::{arguments, log_in, ok, refused, users, wait_field};
 use crate::backups::back_up;
-use cluster::{seconds, serial, wait_for, Cluster, Connection, Fault, Options, Server, Setup, PATIENCE};
+use cluster::{Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
 const SHARING: [&str; 2] = ["share-config=yes", "follower-proxy=yes"];
 

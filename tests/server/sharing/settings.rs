@@ -1,7 +1,7 @@
 //! Shared values with which nothing can be committed, and the way back from them.
 
 use super::{ok, refused, setting, wait_field};
-use cluster::{millis, seconds, serial, wait_for, Cluster, Fault, Options, PATIENCE};
+use cluster::{Cluster, Fault, Options, PATIENCE, millis, seconds, serial, wait_for};
 
 #[test]
 fn override_takes_back_a_timeout_with_which_no_leader_is_elected() {

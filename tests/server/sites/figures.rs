@@ -3,14 +3,14 @@
 //! `MEGABYTES` is the size of the dataset, `ENTRIES` the number of short entries after it, `WRITES` that of timed
 //! writes, and `ROUNDS` that of failovers.
 
-use super::{apart, form, with_witness, WITNESS};
+use super::{WITNESS, apart, form, with_witness};
 use cluster::load::noise;
-use cluster::{encode, millis, number_of, seconds, serial, wait_for, Cluster, PATIENCE};
+use cluster::{Cluster, PATIENCE, encode, millis, number_of, seconds, serial, wait_for};
 use redisraft_storage::log::{Entry, Kind, Log, WriteRequest};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 const MB: u64 = 1_000_000;

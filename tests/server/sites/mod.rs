@@ -5,7 +5,7 @@ mod figures;
 use cluster::damage::raftlog_tool;
 use cluster::load::Load;
 use cluster::strict::{self, Manner, Strict};
-use cluster::{holds_within, seconds, serial, wait_for, Client, Cluster, Options, Server, Setup, PATIENCE};
+use cluster::{Client, Cluster, Options, PATIENCE, Server, Setup, holds_within, seconds, serial, wait_for};
 use std::path::PathBuf;
 
 pub const WITNESS: usize = 2;
@@ -250,11 +250,13 @@ fn seeds_choose_no_witness_and_no_member_without_a_vote_as_the_founder() {
     };
     let mut servers = vec![start(0, "witness=yes"), start(1, "voter=no")];
     for server in &servers {
-        assert!(server
-            .connect()
-            .run("RAFT.CLUSTER INIT")
-            .text()
-            .contains("run RAFT.CLUSTER INIT on another node"));
+        assert!(
+            server
+                .connect()
+                .run("RAFT.CLUSTER INIT")
+                .text()
+                .contains("run RAFT.CLUSTER INIT on another node")
+        );
     }
     servers.push(start(2, "priority=0"));
     let is_healthy = |server: &Server| server.connect().run("RAFT.HEALTH CLUSTER").text() == "healthy";

@@ -1,9 +1,9 @@
 //! No command runs behind a fence (S1), whichever way it takes, and its client learns where to go.
 
 use super::stage::Stage;
-use super::{expect, says, send, CALL};
+use super::{CALL, expect, says, send};
 use cluster::hand_over::{in_time, until_in_time};
-use cluster::{encode, is_native, millis, seconds, serial, slow_script, wait_for, Connection, PATIENCE};
+use cluster::{Connection, PATIENCE, encode, is_native, millis, seconds, serial, slow_script, wait_for};
 
 const NOT_LOCAL: &str = "ERR Script attempted to access a non local key";
 

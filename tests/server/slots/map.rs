@@ -1,8 +1,8 @@
 //! The map is out of the reach of clients (S8), and each node goes by the one in its dataset.
 
 use super::stage::Stage;
-use super::{expect, says, send, CALL};
-use cluster::{millis, seconds, serial, wait_for, Fault, PATIENCE};
+use super::{CALL, expect, says, send};
+use cluster::{Fault, PATIENCE, millis, seconds, serial, wait_for};
 
 const ONLY_0: &str = "ERR only database 0";
 

@@ -19,7 +19,7 @@ mod users;
 #[cfg(debug_assertions)]
 mod views;
 
-use cluster::{encode, Connection};
+use cluster::{Connection, encode};
 
 /// A script that runs its arguments as a command. The number of its keys must follow.
 const CALL: &str = "EVAL return(redis.call(unpack(ARGV)))";

@@ -1,11 +1,11 @@
 //! A slot moves back and forth between two real groups, under clients of every kind that follow only `-MOVED`.
 
 use super::{says, send};
-use cluster::{number_of, seconds, serial, wait_for, Cluster, Connection, Options, Value, CALM, PATIENCE};
+use cluster::{CALM, Cluster, Connection, Options, PATIENCE, Value, number_of, seconds, serial, wait_for};
 use redisraft_resp::key_slot;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 struct Traveller {
     port: u16,
@@ -45,13 +45,12 @@ const WAYS: [fn(&mut Traveller, u64) -> String; 9] = [
         it.run(&format!("RAFT.ONCE me {n} INCR {{k}}once"))
     },
     |it, n| loop {
-        if it.attempt("UNWATCH; WATCH {k}watched; GET {k}watched").is_some() {
-            if let Some(reply) =
+        if it.attempt("UNWATCH; WATCH {k}watched; GET {k}watched").is_some()
+            && let Some(reply) =
                 it.attempt("MULTI; HINCRBY {k}hash f 1; EXEC").filter(|reply| reply != "(nil)")
-            {
-                it.run(&format!("SET {{k}}watched {n}"));
-                return reply;
-            }
+        {
+            it.run(&format!("SET {{k}}watched {n}"));
+            return reply;
         }
     },
     |it, n| {

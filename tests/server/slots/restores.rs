@@ -5,7 +5,7 @@ use super::stage::Stage;
 use crate::backups::{back_up, load_export};
 use crate::restore::{expect, next, restore};
 use cluster::damage::raftlog_tool;
-use cluster::{seconds, serial, wait_for, Cluster, Server, Setup, PATIENCE};
+use cluster::{Cluster, PATIENCE, Server, Setup, seconds, serial, wait_for};
 use redisraft_frontend::slots::Slots;
 
 /// The command that returns to the present.

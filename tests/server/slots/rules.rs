@@ -1,7 +1,7 @@
 //! `raft.slot-rules` on a cluster that is no group.
 
-use super::{says, send, CALL};
-use cluster::{seconds, serial, wait_for, Cluster, Server, Setup, Value, PATIENCE};
+use super::{CALL, says, send};
+use cluster::{Cluster, PATIENCE, Server, Setup, Value, seconds, serial, wait_for};
 
 #[test]
 fn a_breach_is_counted_once_and_refused_only_on_request() {

@@ -1,7 +1,7 @@
 //! The stock commands and tools for slots, on two real groups.
 
 use super::says;
-use cluster::{fetched_server, seconds, serial, wait_for, Cluster, Connection, PATIENCE};
+use cluster::{Cluster, Connection, PATIENCE, fetched_server, seconds, serial, wait_for};
 use redisraft_frontend::slots::{Map, Slots};
 use std::path::Path;
 use std::process::Command;

@@ -4,7 +4,7 @@ use super::says;
 use super::stage::node;
 use crate::backups::back_up;
 use crate::sharing::{log_in, users};
-use cluster::{seconds, serial, wait_for, Cluster, Options, Server, Setup, CALM, PATIENCE};
+use cluster::{CALM, Cluster, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 use redisraft_frontend::slots::{Group, Map};
 
 const ARGUMENTS: [&str; 3] = ["share-config=yes", "cluster-user=peer", "cluster-password=first"];

@@ -1,7 +1,7 @@
 //! A log that grows with its snapshot, at the default of `raft.log-max-file-size`.
 
-use super::{calm, LIMIT, PATIENCE};
-use cluster::{serial, wait_for, Cluster, Options};
+use super::{LIMIT, PATIENCE, calm};
+use cluster::{Cluster, Options, serial, wait_for};
 
 pub fn options() -> Options {
     Options { module_arguments: vec!["log-segment-size=1mb".to_string()], ..Options::default() }

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cluster::{encode, PATIENCE};
-use nix::poll::{poll, PollFd, PollFlags};
+use cluster::{PATIENCE, encode};
+use nix::poll::{PollFd, PollFlags, poll};
 use rustls::{ClientConfig, ClientConnection};
 
 use crate::certificates::NAME;
@@ -325,7 +325,7 @@ pub fn frame_length(bytes: &[u8]) -> Option<usize> {
     let count = std::str::from_utf8(bytes.get(1..line)?).ok().and_then(|text| text.parse::<usize>().ok());
     let elements = match (bytes[0], count) {
         (b'$' | b'=' | b'!', Some(length)) => {
-            return Some(line + length + 4).filter(|end| *end <= bytes.len())
+            return Some(line + length + 4).filter(|end| *end <= bytes.len());
         }
         (b'*' | b'~' | b'>', Some(count)) => count,
         (b'%', Some(count)) => 2 * count,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cluster::{Options, Server};
 use rustls::ClientConfig;
 
-use crate::certificates::{text, Authority};
+use crate::certificates::{Authority, text};
 use client::Client;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -42,7 +42,9 @@ fn the_package_and_the_image_give_a_running_node_no_other_settings() {
 
 #[test]
 fn the_image_puts_a_configuration_file_first_and_changes_no_other_arguments() {
-    assert!(include_str!("../../../Cargo.toml").contains(r#"entrypoint.sh", "usr/share/redis-raft/", "755""#));
+    assert!(
+        include_str!("../../../Cargo.toml").contains(r#"entrypoint.sh", "usr/share/redis-raft/", "755""#)
+    );
     let directory = tempfile::tempdir().unwrap();
     let path = |name| directory.path().join(name);
     std::os::unix::fs::symlink("/bin/echo", path("redis-server")).unwrap();

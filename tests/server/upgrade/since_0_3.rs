@@ -5,9 +5,9 @@ use crate::backups::{back_up, load_export};
 use crate::digest::slices::{counters, wait_for_agreement};
 use crate::restore::{next_second, restore};
 use crate::sharing::{log_in, users};
-use crate::sites::{start_with_witness, WITNESS};
+use crate::sites::{WITNESS, start_with_witness};
 use cluster::load::Load;
-use cluster::{require, seconds, serial, wait_for, Cluster, Deployment, Options, Setup, CALM, PATIENCE};
+use cluster::{CALM, Cluster, Deployment, Options, PATIENCE, Setup, require, seconds, serial, wait_for};
 
 fn former(size: usize, arguments: &[&str]) -> Options {
     let module_arguments =

@@ -8,14 +8,14 @@
 //! bootstrap. The operator then takes `raft.bootstrap` out, and nodes join as in other seeds.
 
 use crate::coverage;
-use crate::disk::{was_injected, Crash};
+use crate::disk::{Crash, was_injected};
 use crate::features::Feature;
-use crate::machine::{disk_error, Machine};
+use crate::machine::{Machine, disk_error};
 use crate::network::Host;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::simulation::{self, Simulation};
-use redisraft_admin::bootstrap::{next_step, Answers, SeedStage, Standing, Step};
+use redisraft_admin::bootstrap::{Answers, SeedStage, Standing, Step, next_step};
 use redisraft_admin::seeds::View;
 use redisraft_consensus::Raft;
 use redisraft_model::status::State;

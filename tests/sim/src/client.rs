@@ -8,7 +8,7 @@ use crate::gateways::is_gateway;
 use crate::history::{Answered, History};
 use crate::network::Host;
 use crate::random::Random;
-use crate::redis::{Reply, Request, Step, FIRST_TAGGED};
+use crate::redis::{FIRST_TAGGED, Reply, Request, Step};
 use linearizability::MAX_OPERATIONS;
 use redisraft_frontend::command_table::Class;
 use std::collections::VecDeque;
@@ -330,11 +330,7 @@ impl Client {
                 }
             }
         }
-        if self.open.is_empty() {
-            Next::Think
-        } else {
-            Next::Wait
-        }
+        if self.open.is_empty() { Next::Think } else { Next::Wait }
     }
 
     /// Certainly not executed. A transaction that was refused at its end has lost its `WATCH` with its connection.

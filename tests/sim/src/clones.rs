@@ -13,7 +13,7 @@ use crate::{coverage, trace};
 use redisraft_consensus::{Index, NodeId, Role};
 use redisraft_model::cluster::address::Addresses;
 use redisraft_net::{Caller, Incarnation};
-use redisraft_node::frames::{kinds, Encoded};
+use redisraft_node::frames::{Encoded, kinds};
 use std::collections::BTreeMap;
 
 /// The time between two turns of a clone.

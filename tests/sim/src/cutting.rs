@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::network::Host;
 use crate::plan::Plan;
 use crate::simulation::Simulation;
-use crate::store::{Store, DIRECTORY};
+use crate::store::{DIRECTORY, Store};
 use redisraft_consensus::{Index, Term};
 use redisraft_storage::log::disk::{Disk, Mode};
 use redisraft_storage::log::meta::{self, META_NAME};

@@ -4,12 +4,12 @@
 use crate::coverage;
 use crate::features::Feature;
 use crate::network::Host;
-use crate::redis::dataset::{Item, Value, TEXT_DB};
+use crate::redis::dataset::{Item, TEXT_DB, Value};
 use crate::redis::slices::Planted;
 use crate::simulation::Simulation;
 use redisraft_model::dataset::slices::key_name;
-use redisraft_node::frames::kinds;
 use redisraft_node::World;
+use redisraft_node::frames::kinds;
 
 /// The purpose of this feature's random stream.
 pub const PLANTING: u64 = 0x736c_6963;

@@ -4,7 +4,7 @@
 use crate::store::Store;
 use bytes::Bytes;
 use redisraft_consensus::{Body, Index, NodeId};
-use redisraft_node::frames::{kinds, Encoded, Frame};
+use redisraft_node::frames::{Encoded, Frame, kinds};
 use redisraft_storage::log::{HardState, Log};
 use std::collections::VecDeque;
 

@@ -9,7 +9,7 @@ use crate::history::History;
 use crate::redis::dataset::{Dataset, MAP_DB, TEXT_DB};
 use linearizability::{Event, Operation};
 use redisraft_consensus::Index;
-use redisraft_frontend::slots::{Map, KEY};
+use redisraft_frontend::slots::{KEY, Map};
 use redisraft_resp::key_slot;
 
 /// A time to live that no seed reaches.

@@ -15,7 +15,7 @@ use redisraft_consensus::{NodeId, Role, Term};
 use redisraft_model::bridge::ToNode;
 use redisraft_model::settings::Settings;
 use std::collections::BTreeMap;
-use std::sync::mpsc::{channel, Receiver, TryRecvError};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForkPlan {

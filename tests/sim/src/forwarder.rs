@@ -12,10 +12,10 @@ use crate::gateways::is_gateway;
 use crate::groups::visitors::Notice;
 use crate::network::Host;
 use crate::random::Random;
-use crate::redis::{nonce_of, Delivery, Reply, Request};
+use crate::redis::{Delivery, Reply, Request, nonce_of};
 use crate::simulation::{Event, Simulation};
 use redisraft_model::bridge::{ToLinks, ToMain};
-use redisraft_net::{Aside, BatchOutcome, Forward, Forwarded, Harm, PoisonCommand, Tag, MEMBER_CONNECTIONS};
+use redisraft_net::{Aside, BatchOutcome, Forward, Forwarded, Harm, MEMBER_CONNECTIONS, PoisonCommand, Tag};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How long the replies of a former leader are awaited, and those of one that cannot be reached.
@@ -245,7 +245,7 @@ impl Simulation {
                 connection.undelimited.take().expect("P24: a delimiter follows an answer")
             }
             reply => {
-                return assert_eq!(connection.undelimited.replace(reply), None, "P24: it lacks a delimiter")
+                return assert_eq!(connection.undelimited.replace(reply), None, "P24: it lacks a delimiter");
             }
         };
         let (from, client, answer) = (connection.from, connection.client, reply.encode());

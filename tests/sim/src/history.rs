@@ -3,7 +3,7 @@
 use crate::coverage;
 use crate::eviction::LASTING_MS;
 use crate::redis::{Reply, Step};
-use linearizability::{judge, Event, Operation, Verdict};
+use linearizability::{Event, Operation, Verdict, judge};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reply to a request that touches no bundle.

@@ -2,11 +2,11 @@
 
 use crate::coverage;
 use crate::disk::was_injected;
-use crate::eviction::{Evictions, EVICTIONS};
+use crate::eviction::{EVICTIONS, Evictions};
 use crate::jobs::Jobs;
 use crate::messages::Messages;
-use crate::redis::dataset::{each_command, Dataset};
 use crate::redis::Applied;
+use crate::redis::dataset::{Dataset, each_command};
 use crate::store::Store;
 use bytes::Bytes;
 use redisraft_consensus::{Index, Role, Term};

@@ -1,7 +1,7 @@
 //! One machine: its disk and its clock outlive the processes on it.
 
 use crate::clock::Clock;
-use crate::disk::{was_injected, Content, Crash, SimDisk};
+use crate::disk::{Content, Crash, SimDisk, was_injected};
 use crate::features::Feature;
 use crate::network::Host;
 use crate::plan::Plan;
@@ -10,7 +10,7 @@ use crate::random::Random;
 use crate::redis::{Dataset, Server};
 use crate::simulation::{Event, Simulation};
 use crate::snapshots::Worker;
-use crate::store::{Promise, Store, DIRECTORY};
+use crate::store::{DIRECTORY, Promise, Store};
 use crate::world::SimWorld;
 use crate::{backups, coverage};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::{Member, Members};
 use redisraft_model::settings::Settings;
 use redisraft_net::{FIRST_VERSION, PROTOCOL_VERSION};
-use redisraft_node::{runtime, Fatal};
+use redisraft_node::{Fatal, runtime};
 use redisraft_storage::log::{Entry, HardState, Identity, Kind, LogError, Options, Recovery, WriteRequest};
 use redisraft_storage::snapshot::{About, SnapshotError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -445,11 +445,9 @@ impl Simulation {
         process.world.now_us = machine.clock.local_us(now_us);
         process.world.snapshots = snapshots;
         let seed = machine.random.draw();
-        if has_log {
-            if let Err(fatal) = process.start_node(seed, &machine.addresses) {
-                drop(process);
-                return self.start_failed(host, &fatal);
-            }
+        if has_log && let Err(fatal) = process.start_node(seed, &machine.addresses) {
+            drop(process);
+            return self.start_failed(host, &fatal);
         }
         machine.process = Some(process);
         if has_log {

@@ -465,11 +465,7 @@ impl Plan {
         let machines = 0..self.founders + self.joiners;
         let mut lives = |feature| {
             let lives = machines.clone().map(|host| (host, *random.pick(&[0, 1, 1, 2, 5]))).collect();
-            if self.features.has(feature) {
-                lives
-            } else {
-                BTreeMap::new()
-            }
+            if self.features.has(feature) { lives } else { BTreeMap::new() }
         };
         (self.former_lives, self.old_servers) = (lives(Feature::Upgrade), lives(Feature::Servers));
     }
@@ -605,11 +601,7 @@ fn network(random: &mut Random, calm: bool) -> NetworkPlan {
 
 /// The weight of a fault that so many of a thousand seeds have.
 fn some(random: &mut Random, likely: u64) -> u64 {
-    if random.chance(likely) {
-        random.between(1, 10)
-    } else {
-        0
-    }
+    if random.chance(likely) { random.between(1, 10) } else { 0 }
 }
 
 fn weights(random: &mut Random) -> Weights {

@@ -4,7 +4,7 @@ use crate::features::{Choice, Feature, Seed};
 use crate::groups::Deployment;
 use crate::history::History;
 use crate::tally::Tally;
-use crate::{coverage, trace, Simulation};
+use crate::{Simulation, coverage, trace};
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Write};
 use std::ops::Range;

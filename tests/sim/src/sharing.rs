@@ -6,7 +6,7 @@ use crate::simulation::{Event, Simulation};
 use redisraft_consensus::Index;
 use redisraft_frontend::shared_config::logins::Logins;
 use redisraft_model::bridge::{AdminRequest, Answer, Bridge, RequestId, ToNode};
-use redisraft_model::shared_config::{Change, Edit, FromServer, Scope, State, ToServer, Word, SWITCH};
+use redisraft_model::shared_config::{Change, Edit, FromServer, SWITCH, Scope, State, ToServer, Word};
 use std::collections::BTreeMap;
 
 /// The mean time between two requests.

@@ -2,7 +2,7 @@
 //! that applies a prefix of the job's disk calls.
 
 use crate::coverage;
-use crate::disk::{was_injected, SimDisk};
+use crate::disk::{SimDisk, was_injected};
 use crate::network::Host;
 use crate::redis::dump::Child;
 use crate::simulation::{Event, Simulation};

@@ -11,7 +11,7 @@ use crate::simulation::{Event, Simulation};
 use crate::trace;
 use redisraft_model::bridge::backups::Report;
 use std::cell::RefCell;
-use std::sync::mpsc::{channel, Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 

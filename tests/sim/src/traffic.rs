@@ -107,11 +107,11 @@ impl Simulation {
     }
 
     pub fn disconnect(&mut self, client: usize) {
-        if let Some((connection, _)) = self.clients[client].connection {
-            if let Some((host, life, _)) = self.connections.remove(&connection) {
-                let delay_us = self.network.client_delay_us();
-                self.queue.after(delay_us, Event::ClientGone { host, life, connection });
-            }
+        if let Some((connection, _)) = self.clients[client].connection
+            && let Some((host, life, _)) = self.connections.remove(&connection)
+        {
+            let delay_us = self.network.client_delay_us();
+            self.queue.after(delay_us, Event::ClientGone { host, life, connection });
         }
         self.clients[client].disconnected(&mut self.history);
     }

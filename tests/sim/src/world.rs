@@ -4,22 +4,22 @@ use crate::links::{CaptureLink, FeedItem, Links};
 use crate::random::Random;
 use crate::small_map::SmallMap;
 use crate::snapshots::Worker;
-use crate::store::{Promise, Store, DIRECTORY};
+use crate::store::{DIRECTORY, Promise, Store};
 use crate::{coverage, growth};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::server::version::Server;
-use redisraft_net::{Caller, Incarnation, FIRST_VERSION};
-use redisraft_node::frames::{kinds, Encoded};
+use redisraft_net::{Caller, FIRST_VERSION, Incarnation};
+use redisraft_node::frames::{Encoded, kinds};
 use redisraft_node::report::{LogReport, PeerReport};
 use redisraft_node::{Damage, World};
 use redisraft_storage::log::{self, CorruptEntry, Entry, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 use std::cell::Cell;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub const FEED_PORT: u16 = 7000;
 
@@ -319,11 +319,7 @@ impl World for SimWorld {
     }
 
     fn exact_entries(&self) -> usize {
-        if self.has_growth {
-            growth::EXACT_ENTRIES
-        } else {
-            1 << 16
-        }
+        if self.has_growth { growth::EXACT_ENTRIES } else { 1 << 16 }
     }
 
     fn replace_log(&mut self, base: Position) -> Result<(), LogError> {
@@ -403,10 +399,10 @@ impl World for SimWorld {
     }
 
     fn feed_close(&mut self) {
-        if self.lives() {
-            if let Some(link) = self.links.feed.as_mut().filter(|link| !link.closed) {
-                link.close(&mut self.random);
-            }
+        if self.lives()
+            && let Some(link) = self.links.feed.as_mut().filter(|link| !link.closed)
+        {
+            link.close(&mut self.random);
         }
     }
 

@@ -1,9 +1,9 @@
 //! A few seeds in the build of the tests, for `scripts/test.sh --quick`. The program `sim` runs many, optimized.
 
 use redisraft_model::tap::Heard;
+use redisraft_sim::Simulation;
 use redisraft_sim::features::{Choice, Feature};
 use redisraft_sim::plan::Plan;
-use redisraft_sim::Simulation;
 
 #[test]
 fn the_first_seeds_find_no_fault() {

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use cluster::load::Report;
 use cluster::Value;
+use cluster::load::Report;
 
 use super::node::{DUMPED, RECEIVING};
 use super::steps::size;
-use super::{ensure, Outcome, Run, WITNESS};
+use super::{Outcome, Run, WITNESS, ensure};
 
 /// The most bytes of snapshots for a byte of writes: dumped by a node, and fetched by the witness.
 const MOST_DUMPED: f64 = 1.5;

@@ -14,15 +14,15 @@ mod steps;
 
 use std::fs;
 use std::ops::Range;
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::Ordering::SeqCst;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use cluster::load::Load;
-use cluster::{millis, seconds, PATIENCE};
+use cluster::{PATIENCE, millis, seconds};
 
 use background::{Background, Shared};
 use dataset::Dataset;
@@ -122,11 +122,7 @@ fn judge(megabytes: u64, duration: Duration, settings: &[String]) -> Outcome<Str
     println!("* Before: {before}\n* After: {}\n", machine());
     run.failures.iter().for_each(|failure| println!("FAILED: {failure}"));
     let counts = format!("{megabytes} MB, {answered} writes answered, {} checks failed", run.failures.len());
-    if run.failures.is_empty() {
-        Ok(counts)
-    } else {
-        Err(counts)
-    }
+    if run.failures.is_empty() { Ok(counts) } else { Err(counts) }
 }
 
 impl Run {

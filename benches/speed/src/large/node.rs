@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster::{holds_within, parse_info, Connection, Info, Server, Setup, Value, PATIENCE};
+use cluster::{Connection, Info, PATIENCE, Server, Setup, Value, holds_within, parse_info};
 
 /// What the module logs for a dump that it has made, and for one that it is sent. Both lines go on with `: N bytes`.
 pub const DUMPED: &str = "<raft> snapshot of entry ";

@@ -6,11 +6,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use cluster::damage::raftlog_tool;
-use cluster::{millis, Info};
+use cluster::{Info, millis};
 
 use super::background::disk_bytes;
-use super::node::{Node, DUMPED, RECEIVING};
-use super::{ensure, Outcome, Run, CYCLES, MB, WITNESS};
+use super::node::{DUMPED, Node, RECEIVING};
+use super::{CYCLES, MB, Outcome, Run, WITNESS, ensure};
 
 /// A paused leader may learn of its successor before it reads the write. It is then tried again.
 const ROLLBACK_ATTEMPTS: usize = 5;

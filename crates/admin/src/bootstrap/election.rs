@@ -17,13 +17,11 @@ pub enum Step {
     Wait(String),
 }
 
-const NO_BOOTSTRAP: &str =
-    "no seed is a member of a cluster, and raft.bootstrap is 0. For a new cluster, run RAFT.CLUSTER \
+const NO_BOOTSTRAP: &str = "no seed is a member of a cluster, and raft.bootstrap is 0. For a new cluster, run RAFT.CLUSTER \
      INIT on one seed. If the cluster exists, check dir, raft.log-filename and the mounts. If all logs are lost, run \
      RAFT.CLUSTER INIT FROM /PATH/OF/BACKUPS instead: a plain INIT starts empty";
 /// Takes the place of [`NO_BOOTSTRAP`] while a seed gives no answer.
-const NOT_ALL_ANSWER: &str =
-    "not all seeds answer, or some refuse this node: if one of those is a member, RAFT.CLUSTER INIT would \
+const NOT_ALL_ANSWER: &str = "not all seeds answer, or some refuse this node: if one of those is a member, RAFT.CLUSTER INIT would \
      create a second cluster";
 const IF_DOWN: &str = ". If that seed is down, start it, or take it out of raft.seeds on all nodes";
 

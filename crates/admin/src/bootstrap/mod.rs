@@ -22,7 +22,7 @@ mod standing;
 mod traces;
 mod vote;
 
-pub use election::{next_step, Answers, Step};
+pub use election::{Answers, Step, next_step};
 pub use standing::{SeedStage, Standing};
 pub use traces::Traces;
 pub use vote::VoteFile;

@@ -1,6 +1,6 @@
 //! A small file that is replaced as a whole, in the directory where it was looked for when the module was loaded.
 
-use redisraft_storage::log::disk::{parent_of, Disk, Mode, OpenDirectory};
+use redisraft_storage::log::disk::{Disk, Mode, OpenDirectory, parent_of};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

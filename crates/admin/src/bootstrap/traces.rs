@@ -6,7 +6,7 @@
 
 use super::small_file::SmallFile;
 use redisraft_storage::log::meta::META_NAME;
-use redisraft_storage::log::{is_used_here_only, LOCK_NAME};
+use redisraft_storage::log::{LOCK_NAME, is_used_here_only};
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

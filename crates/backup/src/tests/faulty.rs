@@ -3,8 +3,8 @@
 use redisraft_storage::log::disk::{Disk, DiskFile, FileHandle, Guard, Mode};
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 
 pub struct Faults {
     /// The changes that still succeed. The next one is made by half, and no later one, as when the process is killed.

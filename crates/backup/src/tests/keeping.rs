@@ -1,6 +1,6 @@
 //! Stories of the backup thread.
 
-use super::stage::{Node, Stage, START};
+use super::stage::{Node, START, Stage};
 use super::*;
 use crate::clock::Second;
 use crate::names::Name;

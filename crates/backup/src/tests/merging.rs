@@ -1,6 +1,6 @@
 //! Files of entries as a tool that copies them sees them.
 
-use super::stage::{Node, Stage, START};
+use super::stage::{Node, START, Stage};
 use super::*;
 use crate::merge::{MOST_WAITING, OVERLAP};
 use std::collections::BTreeMap;

@@ -1,9 +1,11 @@
 //! Tests of the backup directory, on real files.
 
 mod faulty;
+#[expect(clippy::single_range_in_vec_init, reason = "these are lists of ranges")]
 mod keeping;
 mod merging;
 mod points;
+#[expect(clippy::single_range_in_vec_init, reason = "these are lists of ranges")]
 mod reading;
 mod room;
 mod stage;

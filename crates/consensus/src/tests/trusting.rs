@@ -246,9 +246,9 @@ fn what_is_durable_but_was_not_compared_brings_no_trust_back() {
     bench.hear(1, 1, Body::Remember { nonce: NONCE, through: 3 });
     bench.append(1, 1, at(1, 1), &[]);
     assert!(!bench.raft.is_trusted() && writes(&bench.persist()).is_empty());
-    assert!(writes(&bench.append(1, 1, at(3, 1), &[]))
-        .pop()
-        .is_some_and(|write| write.trusted == Some(true)));
+    assert!(
+        writes(&bench.append(1, 1, at(3, 1), &[])).pop().is_some_and(|write| write.trusted == Some(true))
+    );
 }
 
 #[test]

@@ -141,11 +141,15 @@ mod tests {
     fn commands_that_begin_to_listen() {
         let begins =
             |command: &str| begins_to_listen(|position| command.split(' ').nth(position).map(str::as_bytes));
-        assert!(["SUBSCRIBE a", "psubscribe *", "SSubscribe a", "CLIENT TRACKING ON BCAST"]
-            .into_iter()
-            .all(begins));
-        assert!(!["UNSUBSCRIBE", "MONITOR", "CLIENT TRACKING off", "CLIENT", "PUBSUB CHANNELS"]
-            .into_iter()
-            .any(begins));
+        assert!(
+            ["SUBSCRIBE a", "psubscribe *", "SSubscribe a", "CLIENT TRACKING ON BCAST"]
+                .into_iter()
+                .all(begins)
+        );
+        assert!(
+            !["UNSUBSCRIBE", "MONITOR", "CLIENT TRACKING off", "CLIENT", "PUBSUB CHANNELS"]
+                .into_iter()
+                .any(begins)
+        );
     }
 }

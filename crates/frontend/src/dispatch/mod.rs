@@ -38,8 +38,8 @@ pub mod timeouts;
 pub mod unblock;
 pub mod wrapped;
 
-use crate::clients::pause::Ending;
 use crate::clients::Client;
+use crate::clients::pause::Ending;
 use crate::command_table::{Class, Known, Step};
 use crate::gate::Shows;
 

@@ -2,7 +2,7 @@
 //! the form of the table.
 
 use crate::command_table::{Class, CommandTable};
-use crate::once::{OnceRequest, Usage, KEYS};
+use crate::once::{KEYS, OnceRequest, Usage};
 use redisraft_model::settings::Settings;
 
 /// The server's error for an `FCALL` of a function that it lacks.

@@ -1,6 +1,6 @@
 //! Decides what a client is told when the check of the slot stops its command inside the module.
 
-use super::{turn, Admits, Turn};
+use super::{Admits, Turn, turn};
 use crate::clients::Transaction;
 use crate::command_table::{Known, Step};
 use crate::slots::check::{CheckOutcome, Checker, Pass, Stop};
@@ -122,8 +122,8 @@ mod tests {
     use super::*;
     use crate::clients::Clients;
     use crate::dispatch::tests::named;
-    use crate::slots::check::Layout;
     use crate::slots::Standing;
+    use crate::slots::check::Layout;
 
     const SERVED: u16 = 0;
     const FENCED: u16 = 1;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::clients::Transaction;
-use crate::command_table::{reply_of, CommandTable};
+use crate::command_table::{CommandTable, reply_of};
 use std::cell::RefCell;
 
 const FIXTURE: &str = include_str!("../../../../tests/fixtures/command-7.0.15.txt");
@@ -111,14 +111,14 @@ fn check_arrival(
         Verdict::Native(shows) | Verdict::Blocks(shows) | Verdict::Queues(shows) => shows,
         Verdict::Imports => return check(is(Fact::IsImporting), "D2"),
         Verdict::Aborts => {
-            return check(queues && (client.is_aborted() || !admits.leads() || is(Fact::IsStopped)), "D4")
+            return check(queues && (client.is_aborted() || !admits.leads() || is(Fact::IsStopped)), "D4");
         }
         Verdict::Refuses => return Ok(()),
         Verdict::Fails => {
-            return check(queues && (known.class == Class::Shutdown || is(Fact::IsDenied)), "D1")
+            return check(queues && (known.class == Class::Shutdown || is(Fact::IsDenied)), "D1");
         }
         Verdict::Wraps { .. } if !queues || !is_data || client.is_aborted() || is(Fact::IsForwarded) => {
-            return Ok(())
+            return Ok(());
         }
         Verdict::Wraps { .. } if is(Fact::IsStopped) => return check(!is(Fact::IsQueuing), "D4"),
         Verdict::Wraps { denies_oom } => {

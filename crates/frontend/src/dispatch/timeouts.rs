@@ -96,7 +96,7 @@ impl Timeout {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command_table::{reply_of, Class};
+    use crate::command_table::{Class, reply_of};
 
     fn table() -> CommandTable {
         let fixture = include_str!("../../../../tests/fixtures/command-7.0.15.txt");

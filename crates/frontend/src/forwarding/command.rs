@@ -2,7 +2,7 @@
 
 use crate::command_table::Class;
 use bytes::{Bytes, BytesMut};
-use redisraft_resp::{encode_command, write_array_header, write_bulk, CommandParser, Limits};
+use redisraft_resp::{CommandParser, Limits, encode_command, write_array_header, write_bulk};
 
 /// An unknown command, queued to make a transaction fail at `EXEC`. Unlike `DISCARD`, it needs no ACL permission.
 pub const SPOILER: &[u8] = b"RAFT.SPOILED-TRANSACTION";

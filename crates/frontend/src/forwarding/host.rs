@@ -2,12 +2,12 @@
 
 use super::output_copies::OutputCopies;
 use crate::command_table::Known;
-use crate::dispatch::timeouts::Timeout;
 use crate::dispatch::Admits;
+use crate::dispatch::timeouts::Timeout;
 use crate::gate::Client;
+use redisraft_model::bridge::ToLinks;
 use redisraft_model::bridge::pairing::SharedPairing;
 use redisraft_model::bridge::receipts::SharedReceipts;
-use redisraft_model::bridge::ToLinks;
 use redisraft_model::status::Status;
 use redisraft_net::{ForwardedSession, PoisonCommand};
 use std::net::SocketAddr;
@@ -170,7 +170,9 @@ pub enum Disconnect {
     Shutdown,
     #[error("its transaction cannot be continued")]
     Transaction,
-    #[error("this node's server was busy for longer than busy-reply-threshold, and may have taken a part of its transaction")]
+    #[error(
+        "this node's server was busy for longer than busy-reply-threshold, and may have taken a part of its transaction"
+    )]
     Busy,
     #[error("this node's server is about to load a dataset")]
     Loading,
@@ -274,9 +276,5 @@ pub fn is_on<H: Handles>(host: &impl Host<H>) -> bool {
 
 /// The reason for disconnecting a client whose transaction is open on this node's own server.
 pub fn why_transaction_ends<H: Handles>(host: &impl Host<H>, client: u64) -> Disconnect {
-    if host.is(Fact::IsSuspected(client)) {
-        Disconnect::Busy
-    } else {
-        Disconnect::Transaction
-    }
+    if host.is(Fact::IsSuspected(client)) { Disconnect::Busy } else { Disconnect::Transaction }
 }

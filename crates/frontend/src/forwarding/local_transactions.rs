@@ -3,7 +3,7 @@
 
 use super::command::{can_be_queued, words_of};
 use super::host::Description;
-use super::sender::replay::{self, Replay, MAX_BYTES};
+use super::sender::replay::{self, MAX_BYTES, Replay};
 use super::sender::transaction::Verb;
 use crate::clients::Client;
 use crate::command_table::{Class, Known, Step};
@@ -54,13 +54,13 @@ impl LocalTransactions {
         match (committed, known.step) {
             (None, _) | (_, Step::Reset) => return drop(all.remove(&id)),
             (_, Step::Exec | Step::Discard | Step::Multi | Step::Watch) if is_queuing => {
-                return drop(all.remove(&id))
+                return drop(all.remove(&id));
             }
             (_, _) if is_queuing && can_be_queued(name, known.class) => {
                 local.queued = local.queued.map(|it| it + 1)
             }
             (_, step) if is_queuing || step == Step::Unwatch || changes_session() => {
-                return drop(all.remove(&id))
+                return drop(all.remove(&id));
             }
             (Some(index), Step::Watch) => local.watched_since.push(index),
             (_, Step::Multi) => local.queued = Some(0),

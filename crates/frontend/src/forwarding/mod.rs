@@ -42,13 +42,13 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
-pub use command::{is_wrapped, stream_ids, Route, Word};
+pub use command::{Route, Word, is_wrapped, stream_ids};
 pub use host::{Call, Description, Disconnect, Effect, Fact, Handles, Host};
 pub use leader::{Arrival, Nodes, Service};
 pub use local_transactions::LocalTransactions;
 pub use output_copies::OutputCopies;
 pub use sender::replay::SINCE;
-pub use sender::script_cache::{hash_of, Hash, Use};
+pub use sender::script_cache::{Hash, Use, hash_of};
 pub use sender::{Counts, Sender};
 
 use crate::command_table::{Class, Known};
@@ -225,7 +225,7 @@ impl<H: Handles> Forwarding<H> {
         match self.nodes.admission(client, class, admits) {
             Admission::Runs => {}
             Admission::OnlyPublishes => {
-                return Some(Route::Refused("NOPERM this connection may only publish".into()))
+                return Some(Route::Refused("NOPERM this connection may only publish".into()));
             }
             Admission::Redirected => return Some(self.send_back(host, call)),
         }

@@ -43,20 +43,12 @@ impl Gate {
                 Some(first) => {
                     let may_leave = awaited > 0 && first.confirmed <= confirmable;
                     let has_only_kept_bytes = !is_unanswered && server(connection.client) == (false, false);
-                    if may_leave && has_only_kept_bytes {
-                        InDoubt::Suspended
-                    } else {
-                        InDoubt::Lost
-                    }
+                    if may_leave && has_only_kept_bytes { InDoubt::Suspended } else { InDoubt::Lost }
                 }
                 None if self.progress.wait(&need, &self.bridge).is_none() => InDoubt::None,
                 None => {
                     let (has_replies, is_blocked) = server(connection.client);
-                    if has_replies || is_unanswered && !is_blocked {
-                        InDoubt::Lost
-                    } else {
-                        InDoubt::None
-                    }
+                    if has_replies || is_unanswered && !is_blocked { InDoubt::Lost } else { InDoubt::None }
                 }
             };
             if in_doubt == InDoubt::Lost {

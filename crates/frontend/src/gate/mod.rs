@@ -395,7 +395,7 @@ impl Gate {
         for (queue, reached) in
             [(confirmed, self.progress.confirmed()), (committed, self.progress.committed())]
         {
-            while let Some(Reverse((_, socket))) = queue.peek().filter(|first| first.0 .0 <= reached) {
+            while let Some(Reverse((_, socket))) = queue.peek().filter(|first| first.0.0 <= reached) {
                 due.push_back(*socket);
                 queue.pop();
             }

@@ -118,11 +118,7 @@ impl<S: Sockets> Outlet<S> {
         let (mut state, is_late) = self.send_while(state, || now_us() < began_us + SHIFT_US);
         state.has_sender = is_late;
         self.close_orphans(state);
-        if is_late {
-            Replies::Unsent
-        } else {
-            Replies::Sent
-        }
+        if is_late { Replies::Unsent } else { Replies::Sent }
     }
 
     /// Sends all that is due, unless the raft thread does.

@@ -75,7 +75,7 @@ impl Head<'_> {
         let rest = &rest[name.len()..];
         let pattern = match push {
             Push::Subscribed | Push::Unsubscribed => {
-                return Ok(Head::Confirmation { push, length: 1 + name.len() })
+                return Ok(Head::Confirmation { push, length: 1 + name.len() });
             }
             Push::PatternMessage => bulk(rest)?,
             Push::Message | Push::ShardMessage => Some(&[][..]),

@@ -141,7 +141,7 @@ impl<S: Sockets + Send + Sync> Tester<S> {
                         break;
                     }
                     Err(Problem::Broken(reason)) => {
-                        return failed(&format!("{reason}; use a server that docs/compatibility.md lists"))
+                        return failed(&format!("{reason}; use a server that docs/compatibility.md lists"));
                     }
                     Err(Problem::Interrupted(_)) if attempt < ATTEMPTS => {}
                     Err(Problem::Interrupted(error)) if self.is_checked && position > 0 => {

@@ -5,7 +5,7 @@
 
 use super::messages::Message;
 use super::proof::Proof;
-use super::{connection_of, Client, Gate, Hears, Moment, Socket};
+use super::{Client, Gate, Hears, Moment, Socket, connection_of};
 
 #[derive(Default)]
 pub struct Subscriber {

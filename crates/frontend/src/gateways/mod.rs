@@ -10,8 +10,8 @@ pub mod tap_rights;
 
 use crate::command_table::{Class, Known, Step};
 use crate::keyspace::Commands;
-use crate::shared_config::logins::Attempt;
 use crate::shared_config::Local;
+use crate::shared_config::logins::Attempt;
 use redisraft_model::server::server_description::ServerDescription;
 use redisraft_model::shared_config::rules;
 use redisraft_model::status::{State, Status};
@@ -19,8 +19,7 @@ use redisraft_resp::Reply;
 use redisraft_text::echo;
 
 const AWAITS_USERS: &str = "LOADING this gateway has not yet got the users of its cluster from a member";
-const UNKNOWN_RULES: &str =
-    "ERR this gateway's server does not know an ACL rule of this user: give it the version and modules of the members";
+const UNKNOWN_RULES: &str = "ERR this gateway's server does not know an ACL rule of this user: give it the version and modules of the members";
 
 /// The settings whose option `save` makes a signal write a dump.
 pub const SHUTDOWN_SETTINGS: [&str; 2] = ["shutdown-on-sigint", "shutdown-on-sigterm"];
@@ -79,7 +78,9 @@ pub fn covers_all_keys(known: &Known, name: &[u8]) -> bool {
 pub fn refusal_of_partial(name: &[u8], status: &Status) -> Option<String> {
     member_server(status).filter(|server| server.has_other_groups)?;
     let name = echo(name).to_ascii_uppercase();
-    Some(format!("ERR {name} covers all keys, but this gateway reaches only one of several groups: send it to a member of each group"))
+    Some(format!(
+        "ERR {name} covers all keys, but this gateway reaches only one of several groups: send it to a member of each group"
+    ))
 }
 
 /// The error for an `AUTH` or `HELLO` whose password the server would call wrong, although it may be right.

@@ -7,8 +7,7 @@ use redisraft_resp::Reply;
 
 /// A user that may run this command gets the secret by joining.
 pub const JOIN: [&str; 2] = ["RAFT.NODE", "INVITE"];
-pub const REFUSAL: &str =
-    "NOPERM RAFT.TAP gives the cluster's secret: this user needs the rule +raft.tap, or the right to RAFT.NODE";
+pub const REFUSAL: &str = "NOPERM RAFT.TAP gives the cluster's secret: this user needs the rule +raft.tap, or the right to RAFT.NODE";
 
 /// `description` returns the reply of `ACL GETUSER`.
 pub fn may_tap(may_join: bool, description: impl FnOnce() -> Option<Reply>) -> bool {

@@ -1,7 +1,7 @@
 //! Reads the replies of `DUMP`: whether two hold the same value, whether one is a time series, and what a module has saved.
 
 use crate::replay::modules::MODULE_TYPE;
-use crc_fast::{checksum, CrcAlgorithm};
+use crc_fast::{CrcAlgorithm, checksum};
 
 const STRING: u8 = 0;
 /// The types of `DUMP` whose order of elements is that of a hash table, which each process has for itself.

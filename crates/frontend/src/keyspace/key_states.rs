@@ -8,7 +8,7 @@
 
 use crate::keyspace::Commands;
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
-use redisraft_model::dataset::rollback::{Key, KeyState, Unread, MAX_STATE_BYTES};
+use redisraft_model::dataset::rollback::{Key, KeyState, MAX_STATE_BYTES, Unread};
 use redisraft_resp::Reply;
 use std::cell::RefCell;
 

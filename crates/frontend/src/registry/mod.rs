@@ -31,8 +31,8 @@ mod table;
 mod tests;
 
 pub use counts::{Kind, Subscription};
-pub use named_clients::{line_elsewhere, named_lines, Listing};
+pub use named_clients::{Listing, line_elsewhere, named_lines};
 pub use reporter::{Effect, Host, Leader, Outcome, Reporter, View};
-pub use request::{Query, Report, Request, Role, Sender, NOT_LEADING, VERB};
+pub use request::{NOT_LEADING, Query, Report, Request, Role, Sender, VERB};
 pub use subscriptions::{Change, Subscriptions};
 pub use table::Registry;

@@ -10,10 +10,10 @@
 
 use super::counts::Subscription;
 use super::named_clients::NamedClients;
-use super::request::{Report, Request, Role, Sender, NOT_LEADING};
+use super::request::{NOT_LEADING, Report, Request, Role, Sender};
 use bytes::Bytes;
 use redisraft_consensus::NodeId;
-use redisraft_model::bridge::{ToLinks, REPORT_CONNECTION};
+use redisraft_model::bridge::{REPORT_CONNECTION, ToLinks};
 use redisraft_net::{BatchOutcome, Forward, Forwarded, ForwardedSession};
 use std::collections::{HashSet, VecDeque};
 use std::mem::take;

@@ -3,11 +3,11 @@
 //! A server accepts reports in any role, because a sender may hear of an election before the winner's server does.
 
 use super::counts::{Counts, Kind, Subscription};
-use super::named_clients::{line_elsewhere, Line};
+use super::named_clients::{Line, line_elsewhere};
 use super::request::{Query, Report, Role, Sender};
 use redisraft_consensus::NodeId;
 use redisraft_model::status::gateways::{GatewayMetadata, Gateways};
-use redisraft_resp::{write_array_header, write_bulk, Reply};
+use redisraft_resp::{Reply, write_array_header, write_bulk};
 use redisraft_text::glob;
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, HashSet};

@@ -3,9 +3,9 @@
 use super::reporter::*;
 use super::table::*;
 use super::*;
-use redisraft_model::bridge::{ToLinks, REPORT_CONNECTION};
+use redisraft_model::bridge::{REPORT_CONNECTION, ToLinks};
 use redisraft_net::{BatchOutcome, Forward, Forwarded};
-use redisraft_resp::{parse_long_reply, Reply};
+use redisraft_resp::{Reply, parse_long_reply};
 use std::collections::HashMap;
 
 fn subscription(kind: Kind, name: &str) -> Subscription {

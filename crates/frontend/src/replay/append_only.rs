@@ -14,8 +14,8 @@
 //! (`frontend/replay/results.rs`). That includes `RESTORE`, and the dump at the start of the file.
 
 use crate::replay::field_expiry::lets_fields_expire;
-use redisraft_model::effects::stream_options::{is_option, StreamOptions};
-use redisraft_resp::{effects, encode_command, Effect};
+use redisraft_model::effects::stream_options::{StreamOptions, is_option};
+use redisraft_resp::{Effect, effects, encode_command};
 use std::ops::RangeInclusive;
 
 /// The first format of Redis whose fields can expire, and the types of such hashes.

@@ -12,7 +12,7 @@
 //!
 //! `redis/clients/results.rs` reads the results. `node/replication/translator.rs` has the cases that a follower can correct by itself.
 
-use redisraft_model::effects::stream_options::{is_option, StreamOptions};
+use redisraft_model::effects::stream_options::{StreamOptions, is_option};
 use redisraft_model::server::version::{Kind, Server};
 use std::collections::HashSet;
 

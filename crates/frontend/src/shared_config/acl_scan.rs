@@ -6,9 +6,9 @@
 use super::user_names;
 use crate::keyspace::Commands;
 use redisraft_model::server::version::Server as Release;
-use redisraft_model::shared_config::profile::{Values, USERS};
-use redisraft_model::shared_config::rules::{self, part, shortest, Part};
 use redisraft_model::shared_config::Word;
+use redisraft_model::shared_config::profile::{USERS, Values};
+use redisraft_model::shared_config::rules::{self, Part, part, shortest};
 use redisraft_resp::Reply;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,7 +103,7 @@ fn rules_of(server: &impl Commands, user: &[u8]) -> Vec<Word> {
 /// The rules that give a user or a selector, from the reply of `ACL GETUSER`.
 fn words_of(described: &Reply) -> Vec<Word> {
     let mut words = Vec::new();
-    for pair in described.elements().chunks_exact(2) {
+    for pair in described.elements().as_chunks::<2>().0 {
         let sign: &[u8] = if pair[0].bytes() == Some(b"passwords") { b"#" } else { b"" };
         let values = if let Reply::Array(values) = &pair[1] { values } else { &pair[1..] };
         for value in values {

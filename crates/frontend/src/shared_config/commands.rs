@@ -1,6 +1,6 @@
 //! Turns the commands that change shared users and settings into edits. Errors have the server's words where it has any.
 
-use redisraft_model::shared_config::{rules, Edit, Scope, Word, SETTINGS, SWITCH};
+use redisraft_model::shared_config::{Edit, SETTINGS, SWITCH, Scope, Word, rules};
 use redisraft_text::shortened;
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ fn settings(arguments: &[&[u8]]) -> Result<Edit, String> {
     const MAX_VALUE_BYTES: usize = 1024;
     let mut edit = Edit::of_users(Scope::Amend, []);
     let mut given = Vec::new();
-    for pair in arguments.chunks_exact(2) {
+    for pair in arguments.as_chunks::<2>().0 {
         let shown = shortened(&String::from_utf8_lossy(pair[0]));
         let failed =
             |why: &str| format!("CONFIG SET failed (possibly related to argument '{shown}') - {why}");

@@ -11,7 +11,7 @@
 use super::Local;
 use crate::slots::Map;
 use redisraft_model::bridge::Answer;
-use redisraft_model::shared_config::{Edit, Scope, State, UsersAndSettings, Word, SWITCH};
+use redisraft_model::shared_config::{Edit, SWITCH, Scope, State, UsersAndSettings, Word};
 use redisraft_text::{echo, number};
 use std::collections::BTreeMap;
 
@@ -133,11 +133,7 @@ impl Gossip {
 /// The digest that this group sends when it pulls users. It is 0 until the group has the users of this deployment. That
 /// forces a full copy, which the group needs even if the users from its former deployment are equal.
 pub fn digest_to_pull(state: &State, map: &Map) -> u64 {
-    if state.has_users_of(&map.deployment) {
-        state.digest
-    } else {
-        0
-    }
+    if state.has_users_of(&map.deployment) { state.digest } else { 0 }
 }
 
 /// For all records of another group: the edit that this one needs, and the records that the other lacks.
@@ -189,7 +185,7 @@ pub fn serve(state: &State, map: Option<&Map>, leads: bool, words: &[&[u8]]) -> 
             Served::Page(page)
         }
         UsersCall::Push { .. } if is_new => {
-            return Err("TRYAGAIN it has not fetched the users of the deployment yet".into())
+            return Err("TRYAGAIN it has not fetched the users of the deployment yet".into());
         }
         UsersCall::Push { records } => Served::Merges(Edit::of_copy(
             Scope::Amend,

@@ -3,8 +3,8 @@
 //! Members do not log in at each other, so an outdated password would show only when a node has lost its disk. The check
 //! compares hashes with this server's own users. It makes no login, and so leaves nothing in `ACL LOG`.
 
-use redisraft_model::shared_config::rules::{self, Part};
 use redisraft_model::shared_config::Word;
+use redisraft_model::shared_config::rules::{self, Part};
 
 /// What the server knows of an existing user.
 pub struct Account<'a> {

@@ -2,16 +2,16 @@
 //!
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
-use super::{user_names, AclScan};
+use super::{AclScan, user_names};
 use crate::keyspace::Commands;
 use redisraft_model::bridge::Answer;
 use redisraft_model::settings::overrides::{self, OVERRIDES};
 use redisraft_model::settings::{Setting, Settings};
 use redisraft_model::shared_config::profile::{
-    Values, AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS,
+    AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS, Values,
 };
 use redisraft_model::shared_config::{
-    rules, Change, CheckedRights, Edit, Scope, State, UsersAndSettings, Word, SETTINGS, SWITCH,
+    Change, CheckedRights, Edit, SETTINGS, SWITCH, Scope, State, UsersAndSettings, Word, rules,
 };
 use redisraft_resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +191,9 @@ impl Local {
         let told = changed.filter(|(name, _)| tells && !overridden.contains_key(*name));
         for (name, now) in read(server, told.map(|(name, _)| name.as_str())) {
             if let Some(own) = before.get(&name).filter(|own| **own != now) {
-                log::warn!("{name} is '{now}' as in the cluster, not '{own}' as here before: change it by CONFIG SET");
+                log::warn!(
+                    "{name} is '{now}' as in the cluster, not '{own}' as here before: change it by CONFIG SET"
+                );
             }
         }
     }

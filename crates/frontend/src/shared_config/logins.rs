@@ -7,8 +7,8 @@
 //!
 //! A confirmed login is one of a plain server: a changed password does not end it.
 
-use super::commands::DEFAULT;
 use super::Local;
+use super::commands::DEFAULT;
 use redisraft_model::shared_config::rules::{self, Part};
 use redisraft_model::shared_config::{State, Word};
 use rustc_hash::FxHashMap;
@@ -246,7 +246,7 @@ fn credentials<'s>(state: &'s State, name: &[u8]) -> Option<Vec<&'s Word>> {
 mod tests {
     use super::*;
     use crate::keyspace::Commands;
-    use redisraft_model::shared_config::{Change, Stamp, User, UsersAndSettings, SWITCH};
+    use redisraft_model::shared_config::{Change, SWITCH, Stamp, User, UsersAndSettings};
     use redisraft_resp::Reply;
 
     const CLIENT: u64 = 7;

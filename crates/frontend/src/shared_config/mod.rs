@@ -14,7 +14,7 @@ pub mod spreading;
 mod survey;
 
 pub use acl_scan::AclScan;
-pub use commands::{breaks_listing, edit, is_about_users, is_shared, opens_data, users_of_file, OPENS_DATA};
+pub use commands::{OPENS_DATA, breaks_listing, edit, is_about_users, is_shared, opens_data, users_of_file};
 pub use local::Local;
 pub use survey::{Circumstances, Survey};
 

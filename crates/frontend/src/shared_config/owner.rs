@@ -5,8 +5,7 @@ use redisraft_model::status::State;
 
 const WAS_REMOVED: &str =
     "this node was removed from its cluster, and nothing was changed: send this to a member";
-const IS_JOINING: &str =
-    "this node is joining a cluster, whose users and settings will replace its own, and nothing \
+const IS_JOINING: &str = "this node is joining a cluster, whose users and settings will replace its own, and nothing \
                           was changed: send this to a member";
 const SEEKS_CLUSTER: &str = "this node looks for a cluster among raft.seeds, whose users and settings would replace its \
                              own, and nothing was changed: send this to a member, or after RAFT.CLUSTER INIT. To \

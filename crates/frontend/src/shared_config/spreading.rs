@@ -3,10 +3,10 @@
 //! The usual reply is given only if every group has committed these records, and none had a later one. Each further change
 //! then builds on them. Of two changes of one user that cross, the one that is outranked gets an error.
 
-use super::gossip::{Callee, CONFLICT, OFF};
+use super::gossip::{CONFLICT, Callee, OFF};
 use crate::slots::Map;
 use redisraft_model::bridge::Answer;
-use redisraft_model::shared_config::{Edit, Scope, State, UsersAndSettings, Word, SWITCH};
+use redisraft_model::shared_config::{Edit, SWITCH, Scope, State, UsersAndSettings, Word};
 use redisraft_model::status::{self, Status};
 
 const CROSSED: &str =

@@ -4,8 +4,8 @@ use super::{AclScan, Local};
 use crate::keyspace::Commands;
 use redisraft_model::server::version::Server as Release;
 use redisraft_model::settings::overrides::OVERRIDES;
-use redisraft_model::shared_config::profile::{Values, BEING_READ, COMPARED, USERS};
-use redisraft_model::shared_config::{Edit, Word, SETTINGS};
+use redisraft_model::shared_config::profile::{BEING_READ, COMPARED, USERS, Values};
+use redisraft_model::shared_config::{Edit, SETTINGS, Word};
 use std::collections::BTreeSet;
 
 /// Reading takes at most one part in this many of the main thread's time.

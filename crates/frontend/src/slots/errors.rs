@@ -1,7 +1,7 @@
 //! The errors for a command that the check has stopped.
 
-use super::check::Stop;
 use super::Map;
+use super::check::Stop;
 use redisraft_model::replies::errors::moved;
 
 const MOVING: &str = "TRYAGAIN slots are moving to or from this group, so nothing was flushed";
@@ -26,7 +26,9 @@ pub fn for_client(stop: Stop, map: Option<&Map>, is_group: bool) -> Option<Strin
             "CLUSTERDOWN this group was restored, and others may own its slots by now: run RAFT.GROUP RESUME"
         }
         Stop::Down if is_group => "CLUSTERDOWN this node cannot read the map of slots: see its log",
-        Stop::Down => "CLUSTERDOWN this cluster has raft.group-seeds, and is no group yet: run RAFT.GROUP INIT on the first one",
+        Stop::Down => {
+            "CLUSTERDOWN this cluster has raft.group-seeds, and is no group yet: run RAFT.GROUP INIT on the first one"
+        }
         Stop::Moving => MOVING,
         Stop::Unchecked => "TRYAGAIN the slots of this transaction could not be checked, so it was discarded",
         Stop::WatchLost => return None,

@@ -2,7 +2,7 @@
 
 use super::owners::Owners;
 use super::report::{Group, Move, MoveState, Node};
-use super::set::{Slots, COUNT};
+use super::set::{COUNT, Slots};
 use std::collections::BTreeMap;
 
 /// Where the map is stored.
@@ -109,11 +109,7 @@ impl Map {
 
     /// The command that ends the suspension of this map.
     pub fn awaited_command(&self) -> &'static str {
-        if self.awaits_forming() {
-            "RAFT.GROUP FORM"
-        } else {
-            "RAFT.GROUP RESUME"
-        }
+        if self.awaits_forming() { "RAFT.GROUP FORM" } else { "RAFT.GROUP RESUME" }
     }
 
     /// The standing of each slot in the cluster with this id.

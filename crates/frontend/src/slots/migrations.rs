@@ -8,7 +8,7 @@
 
 use super::{Map, Move, MoveState, Slots};
 use redisraft_model::cluster::topology::node_name;
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_text::echo;
 
 /// Each subcommand with its arguments.
@@ -69,7 +69,7 @@ pub fn translate(map: &Map, words: &[&[u8]]) -> Result<Translation, String> {
             match slots.difference(&map.owned()) {
                 foreign if foreign.is_empty() => moving(&slots, &group_of(map, id)?, Success::Ok),
                 foreign => {
-                    return Err(format!("this group does not own the slots {foreign}: ask their owner"))
+                    return Err(format!("this group does not own the slots {foreign}: ask their owner"));
                 }
             }
         }

@@ -31,15 +31,15 @@ pub mod span;
 mod text;
 
 pub use hidden::Hidden;
-pub use map::{Arrival, Ending, Fence, Map, Standing, DATABASE, KEY, MAX_GROUPS, MAX_RANGES, UNFORMED};
+pub use map::{Arrival, DATABASE, Ending, Fence, KEY, MAX_GROUPS, MAX_RANGES, Map, Standing, UNFORMED};
 pub use owners::{Owners, Range};
-pub use report::{check_name, Group, Move, MoveState, Node};
-pub use set::{Slots, COUNT};
+pub use report::{Group, Move, MoveState, Node, check_name};
+pub use set::{COUNT, Slots};
 
 #[cfg(any(test, feature = "samples"))]
 pub mod sample {
     use super::*;
-    use redisraft_model::cluster::topology::sample::{status, CLUSTER_ID};
+    use redisraft_model::cluster::topology::sample::{CLUSTER_ID, status};
 
     /// Group `a` is that of [`status`]. Group `b` has the slots 100-199 and 300, and `c` has none.
     pub fn map() -> Map {

@@ -1,6 +1,6 @@
 //! The owner of each slot, with the version by which the newer of two claims is known.
 
-use super::set::{Slots, COUNT};
+use super::set::{COUNT, Slots};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Range {

@@ -35,7 +35,9 @@ impl Breach {
             Breach::OnceWithoutKeys => {
                 "ERR RAFT.ONCE needs a command with a key, or its retry could go to another group"
             }
-            Breach::ReservedChannel => "ERR groups use the shard channel __raft_slots__ themselves: choose another name",
+            Breach::ReservedChannel => {
+                "ERR groups use the shard channel __raft_slots__ themselves: choose another name"
+            }
             Breach::Eviction => {
                 "ERR an allkeys-* maxmemory-policy would evict the map of slots: use noeviction or a volatile-* policy"
             }
@@ -82,7 +84,7 @@ impl Rule {
 
     /// `words` begin with the name. The server has only one way to write the number 0.
     pub fn breach(self, words: &[&[u8]]) -> Option<Breach> {
-        let evicts = |pair: &[&[u8]]| is_option(pair[0], POLICY) && sparing_policy(pair[1]).is_some();
+        let evicts = |pair: &[&[u8]; 2]| is_option(pair[0], POLICY) && sparing_policy(pair[1]).is_some();
         match (self, words) {
             (Rule::Select, [_, number]) => (*number != b"0").then_some(Breach::Database),
             (Rule::Spublish, [_, GAP_CHANNEL, _]) => Some(Breach::ReservedChannel),
@@ -93,7 +95,7 @@ impl Rule {
                 .then_some(Breach::Database),
             (Rule::Sort, [_, key, options @ ..]) => of_sort(Span::of_key(key), options),
             (Rule::ConfigSet, [_, _, pairs @ ..]) => {
-                pairs.chunks_exact(2).any(evicts).then_some(Breach::Eviction)
+                pairs.as_chunks::<2>().0.iter().any(evicts).then_some(Breach::Eviction)
             }
             _ => None,
         }

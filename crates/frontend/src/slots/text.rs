@@ -10,7 +10,7 @@
 //!   move <group> <name> <state> <slots> <sources> <left> <keys> <percent> <pause> <setbacks> <message>
 //! ```
 
-use super::{check_name, Arrival, Fence, Group, Map, Move, MoveState, Node, Owners, Range};
+use super::{Arrival, Fence, Group, Map, Move, MoveState, Node, Owners, Range, check_name};
 use redisraft_text::echo;
 use std::str::{FromStr, Split};
 
@@ -69,7 +69,9 @@ impl Map {
             (Some(MAGIC), Some(FORMAT)) => words.head().ok_or_else(|| in_line(1, head))?,
             (Some(MAGIC), Some(other)) => {
                 let other = echo(other.as_bytes());
-                return Err(format!("the map of slots has format {other}, and this release reads {FORMAT}: upgrade the module"));
+                return Err(format!(
+                    "the map of slots has format {other}, and this release reads {FORMAT}: upgrade the module"
+                ));
             }
             _ => return Err(in_line(1, head)),
         };

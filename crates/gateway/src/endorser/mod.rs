@@ -10,7 +10,7 @@
 //! * G5: A batch waits for at most half of a round trip to the leader. Once an answer takes longer than that or has no
 //!   endorsement, batches are sent without waiting, until a later request brings an endorsement in time.
 
-use crate::endorsing::{self, Endorsing, ENDORSING_CONNECTION};
+use crate::endorsing::{self, ENDORSING_CONNECTION, Endorsing};
 use redisraft_model::bridge::ToLinks;
 use redisraft_model::status::{Distances, NearMember};
 use redisraft_net::{Forward, Forwarded};

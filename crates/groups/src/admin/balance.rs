@@ -1,6 +1,6 @@
 //! Plans the moves that give each group its share of the slots.
 
-use redisraft_frontend::slots::{Map, Slots, COUNT};
+use redisraft_frontend::slots::{COUNT, Map, Slots};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -7,12 +7,12 @@ mod run;
 mod survey;
 
 pub use form::{FormRequest, Forming, FromBackups, Named, Origin};
-pub use lists::{describe, List};
+pub use lists::{List, describe};
 pub use run::run;
 pub use survey::{Found, Survey};
 
-use redisraft_frontend::slots::{check_name, Slots};
-use redisraft_model::cluster::address::{without_password, HostPort};
+use redisraft_frontend::slots::{Slots, check_name};
+use redisraft_model::cluster::address::{HostPort, without_password};
 use redisraft_text::echo;
 use std::collections::BTreeMap;
 

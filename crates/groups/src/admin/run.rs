@@ -2,16 +2,16 @@
 //!
 //! A command checks all that it can before its first change.
 
-use super::{balance, describe, AdminCommand, Found, Survey};
-use crate::call::{first, map_in, To, Words};
+use super::{AdminCommand, Found, Survey, balance, describe};
+use crate::call::{To, Words, first, map_in};
 use crate::client::GroupClient;
 use crate::metadata::GroupMetadata;
 use crate::settings;
 use crate::step::Step;
-use crate::workers::{random_name, GroupWorkers, CHUNK_PERIOD};
+use crate::workers::{CHUNK_PERIOD, GroupWorkers, random_name};
 use redisraft_frontend::slots::{Map, MoveState, Slots};
 use redisraft_model::bridge::Answer;
-use redisraft_net::client::{retry, CallError, Cause, RetryPolicy, Retryability, SystemClock};
+use redisraft_net::client::{CallError, Cause, RetryPolicy, Retryability, SystemClock, retry};
 use std::time::{Duration, Instant};
 
 const PERIOD: Duration = Duration::from_millis(50);

@@ -1,8 +1,8 @@
 //! One attempt to bring slots from one source: a scan, rounds, the fence, and a last round.
 
-use super::backlog::Backlog;
 use super::RETRY_MS;
-use crate::call::{bulks, first, malformed, map_in, parse, Action, CallResult, To};
+use super::backlog::Backlog;
+use crate::call::{Action, CallResult, To, bulks, first, malformed, map_in, parse};
 use crate::largest::Largest;
 use crate::metadata::GroupMetadata;
 use crate::records::Record;

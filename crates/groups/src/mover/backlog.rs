@@ -1,12 +1,12 @@
 //! What the target still lacks, according to the source's log.
 
-use crate::call::{bulks, elements, first, malformed, Words};
+use crate::call::{Words, bulks, elements, first, malformed};
 use crate::metadata::GroupMetadata;
 use crate::records::Record;
 use redisraft_frontend::once;
-use redisraft_frontend::slots::{Arrival, Map, DATABASE, KEY};
+use redisraft_frontend::slots::{Arrival, DATABASE, KEY, Map};
 use redisraft_net::client::CallError;
-use redisraft_resp::{key_slot, Reply};
+use redisraft_resp::{Reply, key_slot};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Beyond this the keys are pulled at once, and not at the end of a scan or a round.

@@ -7,7 +7,7 @@
 mod attempt;
 pub(super) mod backlog;
 
-use crate::call::{bulks, first, Action, CallResult, Machine, To};
+use crate::call::{Action, CallResult, Machine, To, bulks, first};
 use crate::metadata::GroupMetadata;
 use crate::step::Step;
 use attempt::Attempt;

@@ -34,6 +34,6 @@ mod take;
 #[cfg(test)]
 mod tests;
 
-pub use run::back_up_all;
 pub(super) use run::Scheduled;
+pub use run::back_up_all;
 pub use step::PointStep;

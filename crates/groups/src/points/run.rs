@@ -2,8 +2,8 @@
 //! slowest group, however many groups there are.
 
 use super::schedule::Schedule;
-use super::take::{take, Leaders};
-use crate::call::{map_in, To, Words};
+use super::take::{Leaders, take};
+use crate::call::{To, Words, map_in};
 use crate::client::GroupClient;
 use crate::step::Step;
 use crate::workers::GroupWorkers;
@@ -13,7 +13,7 @@ use redisraft_model::records::restore_point::{PointName, RestorePoint};
 use redisraft_model::time::clock;
 use redisraft_net::client::CallError;
 use std::collections::BTreeMap;
-use std::sync::mpsc::{channel, Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 /// A pause between attempts lasts for a random time between this value and twice this value.
@@ -62,7 +62,9 @@ impl Scheduled {
             Err(reason) => {
                 self.schedule.failed(rank, clock::now_us());
                 if reason != self.logged {
-                    log::warn!("the latest backups of this group are not yet part of a backup of all groups, as {reason}");
+                    log::warn!(
+                        "the latest backups of this group are not yet part of a backup of all groups, as {reason}"
+                    );
                     self.logged = reason;
                 }
             }

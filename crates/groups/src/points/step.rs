@@ -1,11 +1,11 @@
 //! The steps that take a restore point (`RAFT.STEP .. POINT ..`), and what a leader's main thread does for each step.
 
-use crate::call::{malformed, parse, text, Words};
+use crate::call::{Words, malformed, parse, text};
 use redisraft_frontend::keyspace::LocalRedis;
 use redisraft_model::bridge::AdminRequest;
-use redisraft_model::records::restore_point::{PointName, RestorePoint, DATABASE};
-use redisraft_model::status::backups::BackupMetadata;
+use redisraft_model::records::restore_point::{DATABASE, PointName, RestorePoint};
 use redisraft_model::status::Status;
+use redisraft_model::status::backups::BackupMetadata;
 use redisraft_net::client::CallError;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,7 +1,7 @@
 //! The rounds of one restore point, as a client of all leaders.
 
 use super::step::PointStep;
-use crate::call::{first, malformed, map_in, parse, suspension, Words};
+use crate::call::{Words, first, malformed, map_in, parse, suspension};
 use crate::step::Step;
 use redisraft_frontend::slots::{Group, Map};
 use redisraft_model::limits::MAX_LOG_HOLD_US;

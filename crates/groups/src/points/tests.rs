@@ -1,15 +1,15 @@
 //! Tests the rounds of a restore point against simulated leaders, and tests the schedule.
 
 use super::schedule::Schedule;
-use super::step::{savers, PointStep};
-use super::take::{take, Leaders, HOLDS_US};
-use crate::call::{error_of, malformed, text, Words};
+use super::step::{PointStep, savers};
+use super::take::{HOLDS_US, Leaders, take};
+use crate::call::{Words, error_of, malformed, text};
 use crate::step::Step;
-use redisraft_frontend::slots::{sample, Group, Map};
+use redisraft_frontend::slots::{Group, Map, sample};
 use redisraft_model::cluster::topology::sample::status;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};
-use redisraft_model::status::backups::BackupMetadata;
 use redisraft_model::status::Status;
+use redisraft_model::status::backups::BackupMetadata;
 use redisraft_net::client::CallError;
 
 /// A hook that runs before each round. It gets the round's step, and may change the deployment.

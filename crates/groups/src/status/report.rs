@@ -10,7 +10,7 @@ use crate::settings;
 use redisraft_frontend::slots::Map;
 use redisraft_introspection::backups::point_note;
 use redisraft_introspection::status::count;
-use redisraft_introspection::status::table::{aligned, duration, wrapped, UNKNOWN};
+use redisraft_introspection::status::table::{UNKNOWN, aligned, duration, wrapped};
 use redisraft_resp::Reply;
 use std::collections::BTreeSet;
 

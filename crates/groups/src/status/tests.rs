@@ -64,8 +64,14 @@ fn verdict_fails_exactly_while_a_slot_is_not_served() {
 fn unreported_values_are_shown_as_unknown_and_not_as_differences() {
     let mut answers = answers();
     for (name, metadata) in [
-        ("a", "library shop\ncode shop 0123456789\nsetting maxmemory-policy noeviction\nsetting maxmemory-samples 5"),
-        ("b", "library shop\ncode shop abcdefabcd\nsetting maxmemory-policy volatile-ttl\nsetting maxmemory-samples 5"),
+        (
+            "a",
+            "library shop\ncode shop 0123456789\nsetting maxmemory-policy noeviction\nsetting maxmemory-samples 5",
+        ),
+        (
+            "b",
+            "library shop\ncode shop abcdefabcd\nsetting maxmemory-policy volatile-ttl\nsetting maxmemory-samples 5",
+        ),
         ("c", "server redis 7.0.15\nmodule bf\nlibrary shop"),
     ] {
         answers.get_mut(name).unwrap().metadata = GroupMetadata::decode(metadata.as_bytes()).ok();

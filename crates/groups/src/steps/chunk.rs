@@ -6,8 +6,8 @@
 use super::GroupServer;
 use crate::call::{elements, malformed, text};
 use crate::records::{Form, Record};
-use redisraft_frontend::keyspace::dump::is_time_series;
 use redisraft_frontend::keyspace::Peek;
+use redisraft_frontend::keyspace::dump::is_time_series;
 use redisraft_model::server::capabilities::module_names;
 use redisraft_net::client::CallError;
 

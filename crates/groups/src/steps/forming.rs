@@ -2,8 +2,8 @@
 //! (`groups/admin/form/`) may be any node.
 
 use super::founding::check_server;
-use super::{readable, source, store, Context, GroupServer};
-use crate::call::{malformed, text, Words};
+use super::{Context, GroupServer, readable, source, store};
+use crate::call::{Words, malformed, text};
 use crate::step::FormStep;
 use redisraft_frontend::slots::{Map, Slots};
 use redisraft_net::client::CallError;

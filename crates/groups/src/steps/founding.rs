@@ -1,16 +1,16 @@
 //! The steps that need no valid map: those that describe the cluster, make it a group, or resume it.
 
-use super::{forming, of_deployment, readable, Context, GroupServer, NO_GROUP};
-use crate::call::{text, Words};
+use super::{Context, GroupServer, NO_GROUP, forming, of_deployment, readable};
+use crate::call::{Words, text};
 use crate::metadata::GroupMetadata;
 use crate::settings;
 use crate::step::Step;
 use redisraft_frontend::keyspace::{Commands, Maxmemory};
-use redisraft_frontend::slots::rules::{sparing_policy, POLICY};
-use redisraft_frontend::slots::{check_name, Map, DATABASE};
+use redisraft_frontend::slots::rules::{POLICY, sparing_policy};
+use redisraft_frontend::slots::{DATABASE, Map, check_name};
 use redisraft_model::server::capabilities::Capabilities;
 use redisraft_net::client::CallError;
-use redisraft_resp::{info_databases, Reply};
+use redisraft_resp::{Reply, info_databases};
 use redisraft_text::hex;
 use sha2::{Digest, Sha256};
 
@@ -108,8 +108,8 @@ pub fn check_dataset(server: &impl Commands, has_map: bool) -> Result<u64, Strin
             DATABASE if has_map => {}
             _ => {
                 return Err(format!(
-                "database {database} has {keys} keys, and a group has only database 0: move or delete them"
-            ))
+                    "database {database} has {keys} keys, and a group has only database 0: move or delete them"
+                ));
             }
         }
     }

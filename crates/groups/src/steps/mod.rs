@@ -13,10 +13,10 @@ mod target;
 pub use founding::check_dataset;
 pub use source::{CHUNK_KEYS, FIRST_CURSOR};
 
-use crate::call::{malformed, suspension, text, Words};
-use crate::step::{slices, Step};
+use crate::call::{Words, malformed, suspension, text};
+use crate::step::{Step, slices};
 use redisraft_frontend::keyspace::{LocalRedis, Maxmemory};
-use redisraft_frontend::slots::{Ending, Hidden, Map, Node, DATABASE};
+use redisraft_frontend::slots::{DATABASE, Ending, Hidden, Map, Node};
 use redisraft_model::effects::touched::is_message;
 use redisraft_model::records::implicit_deletions::ImplicitDeletion;
 use redisraft_model::status::Status;
@@ -95,10 +95,10 @@ impl Steps {
         // A step that is malformed or forbidden is told so only by a group that serves.
         let step = Step::decode(step)
             .and_then(|step| Some(step).filter(|it| it.is_public() || context.is_own).ok_or_else(malformed));
-        if let Ok(step) = &step {
-            if let Some(reply) = founding::take(server, context, step)? {
-                return Ok(reply);
-            }
+        if let Ok(step) = &step
+            && let Some(reply) = founding::take(server, context, step)?
+        {
+            return Ok(reply);
         }
         let stored = stored.ok_or_else(|| NO_GROUP.to_string())?;
         if stored.is_suspended(&context.status.cluster_id) {
@@ -151,7 +151,7 @@ impl Steps {
                 }
             }
             Step::Admit { .. } if !map.served().contains(0) => {
-                return Err(CallError::transient("slot 0 is moving"))
+                return Err(CallError::transient("slot 0 is moving"));
             }
             Step::Admit { map: newcomer } => {
                 let newcomer = of_deployment(map, newcomer)?;
@@ -163,7 +163,9 @@ impl Steps {
             }
             Step::Cancel { name } => map.cancel(name)?,
             Step::Publish { messages } => {
-                for message in slices(messages).chunks_exact(3).filter(|message| is_message(message[0])) {
+                for message in
+                    slices(messages).as_chunks::<3>().0.iter().filter(|message| is_message(message[0]))
+                {
                     // In another database than 0, so that it is not passed on again. It is delivered at most once.
                     _ = server.write(DATABASE as u32, Maxmemory::Ignored, message);
                 }
@@ -189,10 +191,10 @@ impl Steps {
             }
             Step::Discard { slots } => map.discard(slots)?,
             Step::Next { attempt, deferred } => {
-                return self.target.next(server, context, map, attempt, deferred)
+                return self.target.next(server, context, map, attempt, deferred);
             }
             Step::InAttempt { attempt, puts, step } => {
-                return self.target.take(server, context, map, (attempt, *puts), step)
+                return self.target.take(server, context, map, (attempt, *puts), step);
             }
             // A group that serves resumes nothing, and the others are taken before this.
             Step::Resume { .. }

@@ -1,8 +1,8 @@
 //! The steps by which a source gives out its keys. Each takes about a millisecond, unless one key needs more.
 
-use super::chunk::Chunk;
 use super::GroupServer;
-use crate::call::{malformed, parse, text, Words};
+use super::chunk::Chunk;
+use crate::call::{Words, malformed, parse, text};
 use crate::records::Record;
 use crate::step::Step;
 use redisraft_frontend::keyspace::Scan;

@@ -1,7 +1,7 @@
 //! The steps of this group's own mover: it asks for work, puts keys, and ends its attempt.
 
-use super::{founding, hear, source, Context, GroupServer, OVERDUE_PAUSES};
-use crate::call::{malformed, text, words, Words};
+use super::{Context, GroupServer, OVERDUE_PAUSES, founding, hear, source};
+use crate::call::{Words, malformed, text, words};
 use crate::largest::Largest;
 use crate::records::{Form, Record};
 use crate::step::AttemptStep;
@@ -161,7 +161,9 @@ impl Target {
     /// The reason for closing an attempt at the wish of its source.
     pub fn overdue(&self) -> String {
         let offender = self.session.largest.clause("was");
-        format!("clients of the source have waited for {OVERDUE_PAUSES} times its raft.move-pause{offender}: raise that")
+        format!(
+            "clients of the source have waited for {OVERDUE_PAUSES} times its raft.move-pause{offender}: raise that"
+        )
     }
 }
 
@@ -178,7 +180,7 @@ impl Session {
                 Record::Absent(key) | Record::Key { key, .. } | Record::ImplicitDeletion(key, _)
                     if !slots.contains(key_slot(key)) =>
                 {
-                    return Err(malformed())
+                    return Err(malformed());
                 }
                 Record::Absent(key) => server.write(0, Maxmemory::Respected, &[b"UNLINK", key])?,
                 Record::Key { key, expiry, form, value } => {

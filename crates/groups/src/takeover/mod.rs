@@ -35,7 +35,7 @@ mod watch;
 
 pub use old_cluster::{Listed, OldNode};
 pub use plan::{is_first, old_master};
-pub use run::{run, Access};
+pub use run::{Access, run};
 pub use step::{Phase, TakeoverStep};
 pub use watch::{Fenced, WATCH_MINUTES};
 
@@ -155,8 +155,7 @@ fn check_half_formed(
     plan::standing_fence(nodes, phases, &old).map(|_| old)
 }
 
-const UNFINISHED: &str =
-    "Some masters may have been taken over, so the old cluster stays fenced: run REPLICAOF \
+const UNFINISHED: &str = "Some masters may have been taken over, so the old cluster stays fenced: run REPLICAOF \
                           again on each new node that is in no cluster, and repeat this command";
 
 /// Waits until none of these nodes is busy, and returns their phases.
@@ -169,7 +168,7 @@ fn phases_at_rest<'n>(
         match host.step(node, &TakeoverStep::Poll)? {
             Phase::Busy if host.now_ms() < until_ms => host.sleep(FAST_POLL_MS),
             Phase::Busy => {
-                return Err(format!("{node} is still loading, or in a takeover: see its server's log"))
+                return Err(format!("{node} is still loading, or in a takeover: see its server's log"));
             }
             phase => return Ok(phase),
         }

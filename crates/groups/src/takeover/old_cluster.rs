@@ -6,7 +6,7 @@ use redisraft_admin::fence::MinReplicas;
 use redisraft_admin::import::{Position, Source};
 use redisraft_frontend::slots::Slots;
 use redisraft_model::cluster::address::HostPort;
-use redisraft_resp::{info_field, Reply};
+use redisraft_resp::{Reply, info_field};
 use std::collections::BTreeMap;
 
 /// Redis Cluster is designed for this many nodes.
@@ -124,8 +124,12 @@ fn unfenced(asked: &[OldNode], id: &str, reason: &str) -> String {
             "the others list that node as failed, and it has no slots. Bring it back, or run CLUSTER FORGET {id} on \
              all others"
         ),
-        (true, false) => "that master has failed, and owns slots. Bring it back, or let its replica take over".into(),
-        (false, _) => "the others do not list that node as failed, so correct the cause, and ask again".into(),
+        (true, false) => {
+            "that master has failed, and owns slots. Bring it back, or let its replica take over".into()
+        }
+        (false, _) => {
+            "the others do not list that node as failed, so correct the cause, and ask again".into()
+        }
     };
     format!("{reason}. Every old node must be fenced, as a replica may be promoted: {remedy}")
 }
@@ -213,7 +217,7 @@ impl OldCluster {
             match self.master_of(slots) {
                 None => return Err(format!("the slots of {address} have changed meanwhile")),
                 Some(now) if now.id != *id || now.position.0 != position.0 => {
-                    return Err(format!("the master {address} has failed over or restarted meanwhile"))
+                    return Err(format!("the master {address} has failed over or restarted meanwhile"));
                 }
                 Some(_) => {}
             }

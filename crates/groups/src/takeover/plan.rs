@@ -8,7 +8,7 @@ use super::old_cluster::{OldCluster, OldNode};
 use super::step::Phase;
 use crate::admin::Named;
 use redisraft_admin::fence::MinReplicas;
-use redisraft_frontend::slots::{Group, Map, Node, Slots, MAX_RANGES, UNFORMED};
+use redisraft_frontend::slots::{Group, MAX_RANGES, Map, Node, Slots, UNFORMED};
 
 const PREFIX: &str = "takeover-";
 
@@ -56,13 +56,15 @@ impl Plan<'_> {
             match (copies.next(), copies.next()) {
                 (Some(_), None) => {}
                 (Some((one, _)), Some((other, _))) => {
-                    return Err(format!("{one} and {other} both copy {address}: name one node for each master"))
+                    return Err(format!(
+                        "{one} and {other} both copy {address}: name one node for each master"
+                    ));
                 }
                 (None, _) => {
                     return Err(format!(
                         "no named node copies the master {address}, which owns the slots {slots}: run REPLICAOF on \
                          a new node, and name that node too"
-                    ))
+                    ));
                 }
             }
         }
@@ -73,7 +75,9 @@ impl Plan<'_> {
             match phase {
                 Phase::Founded(own) if own.name == map.name && own.owners == map.owners => {}
                 Phase::Founded(_) => {
-                    return Err(format!("{node} was taken over under other names: repeat the former command"))
+                    return Err(format!(
+                        "{node} was taken over under other names: repeat the former command"
+                    ));
                 }
                 _ => parts.push(Part { node, map }),
             }

@@ -1,9 +1,9 @@
 //! The coordinator's real connections to the old and the new nodes. All calls block.
 
 use super::step::COMMAND;
-use super::{take_over, Fenced, Host, OldNode, Phase, Taken, TakeoverStep};
+use super::{Fenced, Host, OldNode, Phase, Taken, TakeoverStep, take_over};
 use crate::admin::Named;
-use crate::call::{bulks, text, Words};
+use crate::call::{Words, bulks, text};
 use redisraft_admin::fence::{MinReplicas, SAVE, SETTINGS};
 use redisraft_model::time::clock;
 use redisraft_net::client::{CallError, Cause, Client, Connection, ErrorCode, Transport};
@@ -84,11 +84,7 @@ impl Link {
         match self.exchange(&words) {
             Err(error) if error.cause != Cause::Timeout => {
                 (self.connection, self.unanswered) = (None, 0);
-                if was_open {
-                    self.exchange(&words)
-                } else {
-                    Err(error)
-                }
+                if was_open { self.exchange(&words) } else { Err(error) }
             }
             other => other,
         }

@@ -1,6 +1,6 @@
 //! What the coordinator of a takeover asks a new node by `RAFT.CLUSTER TAKEOVER`, and the node's answers.
 
-use crate::call::{malformed, parse, text, Words};
+use crate::call::{Words, malformed, parse, text};
 use redisraft_admin::import::Position;
 use redisraft_frontend::slots::Map;
 use redisraft_net::client::CallError;

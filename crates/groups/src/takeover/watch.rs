@@ -4,8 +4,8 @@
 //! start. A master of a Redis Cluster refuses writes for two seconds after its start, which leaves time for the watch.
 //! A single master may answer writes until the next poll.
 
-use super::run::Link;
 use super::Listed;
+use super::run::Link;
 use redisraft_admin::fence::MinReplicas;
 use redisraft_admin::import::Source;
 use redisraft_model::time::clock;
@@ -52,7 +52,9 @@ impl Fenced {
                 };
                 match self.poll(ask) {
                     Ok(true) => continue,
-                    Ok(false) => return log::info!("{} is in other use now, and is no longer watched", self.address),
+                    Ok(false) => {
+                        return log::info!("{} is in other use now, and is no longer watched", self.address);
+                    }
                     Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => log::warn!(
                         "{} cannot be watched, and may have restarted without its fence: stop it for good ({error})",
                         self.address

@@ -2,13 +2,13 @@
 
 pub mod metrics;
 
-use crate::status::latency::diagnosis::{self, Impact};
 use crate::status::Overview;
+use crate::status::latency::diagnosis::{self, Impact};
 use redisraft_frontend::slots::check::Checker;
 use redisraft_frontend::slots::rules::Breach;
 use redisraft_frontend::slots::{Map, MoveState};
-use redisraft_model::bridge::meters::{Meters, BOUNDS_US};
 use redisraft_model::bridge::SelfTest;
+use redisraft_model::bridge::meters::{BOUNDS_US, Meters};
 use redisraft_model::cluster::address::HostPort;
 use redisraft_model::status::preflight::{Preflight, Shortages, Validity};
 use redisraft_model::status::{Distances, GateStats, GatewayStatus, Latency, MemberStatus, Status};
@@ -313,7 +313,10 @@ fn member_line(member: &MemberStatus) -> String {
         known(member.rtt_us),
         if member.failed { "yes" } else { "no" },
         known(member.server),
-        known(member.executed_index), if member.node_role.is_witness { "yes" } else { "no" }, if member.node_role.declines_vote { "no" } else { "yes" }, member.node_role.priority,
+        known(member.executed_index),
+        if member.node_role.is_witness { "yes" } else { "no" },
+        if member.node_role.declines_vote { "no" } else { "yes" },
+        member.node_role.priority,
     )
 }
 

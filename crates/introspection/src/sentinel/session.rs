@@ -4,10 +4,10 @@
 
 use super::events::Event;
 use super::views::View;
-use crate::{error, wrong_arguments, Answer};
+use crate::{Answer, error, wrong_arguments};
 use redisraft_model::replies::errors::NO_LEADER;
-use redisraft_model::replies::tree::{bulk, Tree};
-use redisraft_resp::{write_bulk, CommandParser, Limits};
+use redisraft_model::replies::tree::{Tree, bulk};
+use redisraft_resp::{CommandParser, Limits, write_bulk};
 use redisraft_text::{echo, glob};
 use std::collections::BTreeSet;
 
@@ -79,7 +79,7 @@ impl Session {
                 Some(Answer::Wait)
                     if now_ms < *self.waits_since_ms.get_or_insert(now_ms) + view.settings.leader_wait_ms =>
                 {
-                    break
+                    break;
                 }
                 Some(Answer::Wait) => self.write(&Tree::Error(NO_LEADER.to_owned())),
                 None => {}
@@ -123,7 +123,9 @@ impl Session {
                 return Some(status("OK"));
             }
             _ if only_listens => {
-                return Some(error(&format!("ERR Can't execute '{name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT are allowed in this context")));
+                return Some(error(&format!(
+                    "ERR Can't execute '{name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT are allowed in this context"
+                )));
             }
             _ => return Some(self.answer(view, &name, arguments)),
         }

@@ -1,9 +1,9 @@
 //! The replies of `SENTINEL`, with the fields of Redis Sentinel 7.0 in their order.
 
-use crate::{error, help, unknown_subcommand, with_leader, wrong_arguments, Answer};
+use crate::{Answer, error, help, unknown_subcommand, with_leader, wrong_arguments};
 use redisraft_model::cluster::topology::{endpoint, followers, is_healthy, node_name, offset, with_dataset};
-use redisraft_model::replies::errors::{NOT_SUPPORTED, NO_CLUSTER};
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::errors::{NO_CLUSTER, NOT_SUPPORTED};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::settings::Settings;
 use redisraft_model::status::{MemberStatus, Status};
 use redisraft_text::echo;
@@ -58,7 +58,7 @@ impl View<'_> {
             "masters" | "myid" | "help" => 0,
             "get-master-addr-by-name" | "master" | "replicas" | "slaves" | "sentinels" | "ckquorum" => 1,
             "failover" => {
-                return error("ERR not supported: use RAFT.TRANSFER_LEADER on the leader's data port")
+                return error("ERR not supported: use RAFT.TRANSFER_LEADER on the leader's data port");
             }
             "config"
             | "debug"

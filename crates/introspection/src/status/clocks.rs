@@ -74,8 +74,8 @@ impl ClockWatch {
 mod tests {
     use super::*;
     use crate::status::tests::sound;
-    use redisraft_model::status::timings::Timings;
     use redisraft_model::status::Status;
+    use redisraft_model::status::timings::Timings;
 
     /// The verdicts on members whose clocks show these times, after two exchanges. The first member leads.
     fn verdicts(times_ms: &[u64]) -> Vec<String> {

@@ -3,9 +3,9 @@
 use super::count;
 use super::map::{map, number, text};
 use super::table::{GAP, UNKNOWN};
-use redisraft_model::replies::tree::{bulk, Tree};
-use redisraft_model::status::gateways::{GatewayMetadata, Gateways};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::status::Status;
+use redisraft_model::status::gateways::{GatewayMetadata, Gateways};
 
 const HEADINGS: [&str; 5] = ["GATEWAY", "MODULE", "SERVER", "CLIENTS", "NEAR"];
 

@@ -4,7 +4,7 @@ use super::count;
 use super::map::{map as tree_map, number, text};
 use super::table::wrapped;
 use redisraft_frontend::slots::{Group, Map};
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::status::Status;
 
 /// The trouble of another group does not count: it must not hold up work on this one.
@@ -84,8 +84,8 @@ fn lines(map: &Map) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft_frontend::slots::sample::map;
     use redisraft_frontend::slots::Slots;
+    use redisraft_frontend::slots::sample::map;
     use redisraft_model::cluster::topology::sample::status;
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::{AssessedMember, Overview};
 use redisraft_model::cluster::topology::node_name;
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::status::preflight::{Certificate, Ineligibility, Validity};
 
 /// `own` is this node's verdict on itself.

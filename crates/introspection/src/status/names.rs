@@ -1,7 +1,7 @@
 //! The ways in which an administrator names a member.
 
 use redisraft_consensus::NodeId;
-use redisraft_model::cluster::address::{without_password, HostPort};
+use redisraft_model::cluster::address::{HostPort, without_password};
 use redisraft_model::cluster::topology::{endpoint, node_name};
 use redisraft_model::status::{MemberStatus, Status};
 use redisraft_text::echo;

@@ -2,7 +2,7 @@
 
 use super::condition::Condition;
 use super::failure_tolerance::majority;
-use super::{count, AssessedMember, Overview};
+use super::{AssessedMember, Overview, count};
 use redisraft_model::status::health::Problem;
 use redisraft_net::DialFault;
 
@@ -86,7 +86,9 @@ impl Overview<'_> {
             Outage::Cloned => self.status.duplicate.clone(),
             Outage::Moved => {
                 let (former, present) = self.own_move()?;
-                format!("the node has moved from {former} to {present}, and finds no majority at the addresses in its log")
+                format!(
+                    "the node has moved from {former} to {present}, and finds no majority at the addresses in its log"
+                )
             }
             Outage::MajorityLost => {
                 format!(

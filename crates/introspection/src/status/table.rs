@@ -4,11 +4,11 @@
 //! quotes and escapes in both protocols, with and without a terminal.
 
 use super::condition::Condition;
-use super::{count, AssessedMember, Overview};
+use super::{AssessedMember, Overview, count};
 use crate::backups;
 use redisraft_model::replies::tree::Tree;
 use redisraft_model::status::backups::BackupMetadata;
-use redisraft_model::status::preflight::{date, Validity};
+use redisraft_model::status::preflight::{Validity, date};
 use redisraft_text::size;
 
 /// At a terminal `redis-cli` puts four more columns before each line, as in `12) `.

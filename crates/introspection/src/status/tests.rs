@@ -1,7 +1,7 @@
 //! Verdicts and replies for clusters in each kind of trouble.
 
-use super::table::{duration, MAX_COLUMNS};
-use super::watch::{at_shutdown, OutageWatch, Watch};
+use super::table::{MAX_COLUMNS, duration};
+use super::watch::{OutageWatch, Watch, at_shutdown};
 use super::*;
 use log::Level;
 use redisraft_model::cluster::address::Addresses;
@@ -146,7 +146,9 @@ fn outcome_of_a_stop_or_a_removal_is_reported_in_advance() {
     ] {
         assert_eq!(reported, expected.map(String::from));
     }
-    assert!(removal(&limping, 1).is_err_and(|lack| lack.contains("it needs 2 of 2 voters, and would have 1")));
+    assert!(
+        removal(&limping, 1).is_err_and(|lack| lack.contains("it needs 2 of 2 voters, and would have 1"))
+    );
     assert!(matches!(at_shutdown(&sound(3)), Some((Level::Info, _))));
     assert!(matches!(at_shutdown(&limping), Some((Level::Warn, _))));
     assert_eq!(at_shutdown(&sound(1)), None);
@@ -250,9 +252,9 @@ fn a_witness_counts_as_a_voter_that_cannot_lead() {
     assert!(text(&status).contains(" witness "));
     status.members[0].node_role.is_witness = true;
     assert_eq!(verdict(&status), (0, Ok(())), "nobody could take the place of the leader");
-    assert!(Overview::of(&status)
-        .after_removal(2)
-        .is_err_and(|it| it.contains("only witnesses would be left")));
+    assert!(
+        Overview::of(&status).after_removal(2).is_err_and(|it| it.contains("only witnesses would be left"))
+    );
     status.leader_id = Some(3);
     assert!(verdict(&status).1.is_err_and(|it| it.starts_with("the witness host-3:6379 leads until")));
 }

@@ -1,7 +1,7 @@
 //! What the server's log says about the failure tolerance, and about the lack of a leader.
 
-use super::outage::Outage;
 use super::Overview;
+use super::outage::Outage;
 use crate::health;
 use log::Level;
 use redisraft_model::status::{Role, Status};

@@ -1,7 +1,7 @@
 //! What the backup thread asks the raft thread. `node/timeline/backups.rs` answers each request at once.
 
-use super::replicas::Base;
 use super::RequestId;
+use super::replicas::Base;
 use crate::status::backups::{CopyJobStatus, Listing};
 use redisraft_consensus::{Index, NodeId};
 use redisraft_storage::log::Entry;

@@ -29,7 +29,7 @@ use redisraft_net::{Encryption, Forward, Forwarded, PeerIdentity};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{sync_channel, Receiver, Sender, SyncSender};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a

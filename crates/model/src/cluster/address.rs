@@ -48,9 +48,13 @@ pub enum AddressError {
     InvalidHost,
     #[error("this is a wildcard address: name one that others can connect to")]
     EveryAddress,
-    #[error("the system reads a number with a leading zero as octal, which gives another host: leave the zeros out")]
+    #[error(
+        "the system reads a number with a leading zero as octal, which gives another host: leave the zeros out"
+    )]
     Octal,
-    #[error("this is a URL or has a login: give only host:port, and the login as raft.cluster-user and raft.cluster-password")]
+    #[error(
+        "this is a URL or has a login: give only host:port, and the login as raft.cluster-user and raft.cluster-password"
+    )]
     Url,
 }
 

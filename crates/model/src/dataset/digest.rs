@@ -30,7 +30,7 @@ impl ModuleValues {
 pub fn parse(text: &str) -> Option<Digest> {
     let digits: Vec<u8> =
         text.chars().map(|digit| digit.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let bytes: Vec<u8> = digits.as_chunks::<2>().0.iter().map(|pair| pair[0] << 4 | pair[1]).collect();
     bytes.try_into().ok().filter(|_| digits.len() == 2 * DIGEST_BYTES)
 }
 

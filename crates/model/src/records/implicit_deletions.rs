@@ -12,7 +12,7 @@
 //! | `HdEL` | further fields have expired, under the event of the last `hDEL` |
 
 use redisraft_net::limits::LONG_COMMAND_BYTES;
-use redisraft_resp::{effects, Effect};
+use redisraft_resp::{Effect, effects};
 use std::borrow::Cow;
 
 /// What the server has done to a key by itself.

@@ -199,8 +199,8 @@ fn field<'w>(rest: &mut &'w [u8]) -> Option<&'w [u8]> {
 mod tests {
     use super::*;
     use crate::records::timestamp::sample::entry;
-    use redisraft_net::limits::LONG_COMMAND_BYTES;
     use redisraft_net::Tag;
+    use redisraft_net::limits::LONG_COMMAND_BYTES;
 
     const OWN: BatchName = BatchName { origin: u64::MAX, client: 7, number: 300 };
 

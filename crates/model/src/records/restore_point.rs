@@ -4,9 +4,9 @@
 //! which does not exist. So servers and nodes of any release execute the command without harm. No client can forge a
 //! point, because a group's clients can use only database 0.
 
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-use jiff::Timestamp;
 use redisraft_consensus::Index;
 use redisraft_text::echo;
 use std::fmt;
@@ -119,10 +119,10 @@ impl RestorePoint {
     pub fn decode(bytes: &[u8]) -> Option<RestorePoint> {
         let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control))?;
         let words: Vec<&str> = text.split(' ').collect();
-        let part = |words: &[&str]| {
+        let part = |words: &[&str; 3]| {
             Some(Part { group: words[0].into(), cluster_id: words[1].into(), index: words[2].parse().ok()? })
         };
-        let parts: Vec<Part> = words[1..].chunks_exact(3).map(part).collect::<Option<_>>()?;
+        let parts: Vec<Part> = words[1..].as_chunks::<3>().0.iter().map(part).collect::<Option<_>>()?;
         let is_valid =
             !parts.is_empty() && !words.contains(&"") && parts.is_sorted_by(|a, b| a.group < b.group);
         Some(RestorePoint { name: words[0].parse().ok()?, parts })

@@ -60,7 +60,7 @@ pub mod sample {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use redisraft_resp::{parse_command, Limits};
+    use redisraft_resp::{Limits, parse_command};
 
     proptest! {
         #[test]

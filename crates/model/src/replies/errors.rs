@@ -3,22 +3,19 @@
 use crate::cluster::address::HostPort;
 use crate::status::Status;
 
-pub const NO_CLUSTER: &str =
-    "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
+pub const NO_CLUSTER: &str = "NOCLUSTER No Raft Cluster: start one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER JOIN host:port";
 pub const REMOVED: &str = "NOCLUSTER This node was removed from its cluster";
 pub const NO_LEADER: &str = "CLUSTERDOWN No raft leader";
 /// This error and [`LOST_LEADERS`] begin with `ERR`, because libraries repeat a command after `CLUSTERDOWN` or a closed
 /// connection.
 pub const STOPPED_LEADER: &str = "ERR not executed: the leader crashed or stalled while it ran this command, or another one of the same pipeline. \
     The command is not sent to the next leader: see the log of the former one before you repeat it";
-pub const LOST_LEADERS: &str =
-    "ERR not executed: two or more leaders in a row failed while they had this command. \
+pub const LOST_LEADERS: &str = "ERR not executed: two or more leaders in a row failed while they had this command. \
     The command may be the cause, so it is not sent again: see their logs before you repeat it";
 pub const WITNESS: &str = "ERR this node is a witness, and has no dataset: ask another node";
 /// Follows `ERR`.
 pub const GATEWAY: &str = "this server is a gateway (raft.gateway yes), and no member: ask a member";
-pub const OVERSIZED_EFFECTS: &str =
-    "ERR not executed: this command, transaction or script wrote more than an entry of the log may hold (1 GiB, or \
+pub const OVERSIZED_EFFECTS: &str = "ERR not executed: this command, transaction or script wrote more than an entry of the log may hold (1 GiB, or \
      16777216 words in one command), and the leader has undone it: write the data in several parts";
 /// The server's own text for this error.
 pub const LOADING: &str = "LOADING Redis is loading the dataset in memory";

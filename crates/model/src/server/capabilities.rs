@@ -1,6 +1,6 @@
 //! Decides whether one server can hold the data of another: before a join, an import, a move of slots and a restore.
 
-use super::version::{can_follow, Kind, Server};
+use super::version::{Kind, Server, can_follow};
 use redisraft_resp::Reply;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -81,10 +81,10 @@ impl Capabilities {
         {
             return Some(Lack::Databases { own, needed });
         }
-        if let (Some(own), Some(needed)) = (&self.modules, &source.modules) {
-            if !needed.is_subset(own) {
-                return Some(Lack::Modules(needed.difference(own).cloned().collect()));
-            }
+        if let (Some(own), Some(needed)) = (&self.modules, &source.modules)
+            && !needed.is_subset(own)
+        {
+            return Some(Lack::Modules(needed.difference(own).cloned().collect()));
         }
         if let Some(name) = source.libraries.difference(&self.libraries).next() {
             return Some(Lack::Library(name.clone()));
@@ -109,13 +109,26 @@ impl Capabilities {
 impl fmt::Display for Lack {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
         match self {
-            Lack::Release { own, source } => write!(out, "the target runs {own}, which may not load the values of {source}: give it that server, or a newer version of it"),
+            Lack::Release { own, source } => write!(
+                out,
+                "the target runs {own}, which may not load the values of {source}: give it that server, or a newer version of it"
+            ),
             Lack::Databases { own, needed } => {
-                write!(out, "this server has {own} databases, but that one has {needed}: set databases {needed}")
+                write!(
+                    out,
+                    "this server has {own} databases, but that one has {needed}: set databases {needed}"
+                )
             }
-            Lack::Modules(names) => write!(out, "this server lacks modules that are loaded there: {}", names.join(", ")),
-            Lack::Library(name) => write!(out, "the target lacks the library '{name}' of the source: use FUNCTION LOAD there"),
-            Lack::Function(name) => write!(out, "the target lacks the function '{name}' of the source: use FUNCTION LOAD REPLACE there"),
+            Lack::Modules(names) => {
+                write!(out, "this server lacks modules that are loaded there: {}", names.join(", "))
+            }
+            Lack::Library(name) => {
+                write!(out, "the target lacks the library '{name}' of the source: use FUNCTION LOAD there")
+            }
+            Lack::Function(name) => write!(
+                out,
+                "the target lacks the function '{name}' of the source: use FUNCTION LOAD REPLACE there"
+            ),
             Lack::DumpFormat { own, needed } => write!(
                 out,
                 "this server cannot load the cluster's snapshot, which has RDB format {needed}: its own format is {own}. \

@@ -1,6 +1,6 @@
 //! What a member reports to gateways about its server, and what a gateway's own server lacks in comparison.
 
-use super::version::{can_follow, Server};
+use super::version::{Server, can_follow};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

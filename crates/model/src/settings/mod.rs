@@ -8,12 +8,12 @@ mod setting;
 mod units;
 
 use redisraft_text::shortened;
-pub use setting::{before_comment, Kind, Setting, Syntax, Value, COMMENT};
+pub use setting::{COMMENT, Kind, Setting, Syntax, Value, before_comment};
 pub use units::Unit;
 
 use crate::cluster::address;
 use crate::cluster::node_role::NodeRole;
-use crate::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use crate::limits::{MAX_SNAPSHOT_PART_BYTES, MAX_SNAPSHOT_PARTS};
 use field::{Choices, Field};
 use std::fmt;
 
@@ -75,9 +75,13 @@ pub enum SettingsError {
     GatewayWithoutSeeds,
     #[error("group-seeds needs group-name: set it to the name that this cluster is to have as a group")]
     NoGroupName,
-    #[error("bootstrap is {bootstrap}, but seeds names {seeds} nodes: list all nodes that are to form the cluster in seeds")]
+    #[error(
+        "bootstrap is {bootstrap}, but seeds names {seeds} nodes: list all nodes that are to form the cluster in seeds"
+    )]
     TooFewSeeds { bootstrap: u64, seeds: u64 },
-    #[error("bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0")]
+    #[error(
+        "bootstrap {bootstrap} would let the {seeds} seeds form two clusters: it must be at least {least}, or 0"
+    )]
     BootstrapTooSmall { bootstrap: u64, seeds: u64, least: u64 },
     #[error("{node_role} and {other} exclude each other: {why}")]
     AgainstNodeRole { node_role: &'static str, other: &'static str, why: &'static str },
@@ -162,11 +166,7 @@ impl Settings {
     /// The most bytes of written entries that stay in memory. A witness hardly reads any. Each would also keep its whole
     /// receive buffer alive, with the parts of a snapshot that came in it.
     pub fn cache_bytes(&self) -> u64 {
-        if self.witness {
-            0
-        } else {
-            self.log_max_cache_bytes
-        }
+        if self.witness { 0 } else { self.log_max_cache_bytes }
     }
 
     /// Whether this node forwards data commands. A witness never does, as `raft.follower-proxy` may be shared.

@@ -1,6 +1,6 @@
 //! One setting: what it accepts, and how it says why a value is refused.
 
-use super::{Settings, SettingsError, Unit, MAX_SEEDS, SETTINGS};
+use super::{MAX_SEEDS, SETTINGS, Settings, SettingsError, Unit};
 use crate::cluster::address::{self, AddressError, HostPort};
 use redisraft_text::shortened;
 use std::fmt;
@@ -77,7 +77,7 @@ impl Syntax {
         let is_word = || text.bytes().all(|byte| byte.is_ascii_graphic());
         let is_valid = match self {
             _ if text.len() > MAX_TEXT_BYTES => {
-                return Err((text, Some(format!("it has more than {MAX_TEXT_BYTES} bytes"))))
+                return Err((text, Some(format!("it has more than {MAX_TEXT_BYTES} bytes"))));
             }
             _ if text.contains('\0') => false,
             Syntax::Any => true,
@@ -90,7 +90,7 @@ impl Syntax {
             // Refuse a URL before the list is split: a comma in its password would leave a piece that is not recognised
             // as secret.
             Syntax::Addresses if text.contains('@') => {
-                return Err((text, Some(AddressError::Url.to_string())))
+                return Err((text, Some(AddressError::Url.to_string())));
             }
             Syntax::Addresses => {
                 address::split(text).try_for_each(|one| check_address(one, HostPort::parse_announced))?;
@@ -187,11 +187,7 @@ impl Setting {
     pub fn write(&self, settings: &mut Settings, value: Value) -> Result<(), SettingsError> {
         self.check(&value)?;
         let shown = value.to_string();
-        if (self.write)(settings, value) {
-            Ok(())
-        } else {
-            Err(self.invalid(&shown, None))
-        }
+        if (self.write)(settings, value) { Ok(()) } else { Err(self.invalid(&shown, None)) }
     }
 
     /// Describes the allowed values, as in "a number from 1 to 10".
@@ -229,11 +225,7 @@ impl Setting {
             (Kind::Enum { names, .. }, Value::Choice(choice)) => *choice < names.len(),
             _ => false,
         };
-        if valid {
-            Ok(())
-        } else {
-            Err(self.invalid(&value.to_string(), None))
-        }
+        if valid { Ok(()) } else { Err(self.invalid(&value.to_string(), None)) }
     }
 
     fn invalid(&self, text: &str, cause: Option<String>) -> SettingsError {

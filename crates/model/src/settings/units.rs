@@ -71,11 +71,7 @@ impl Unit {
     }
 
     fn step_ms(self) -> u64 {
-        if matches!(self, Unit::Seconds | Unit::Period) {
-            1000
-        } else {
-            1
-        }
+        if matches!(self, Unit::Seconds | Unit::Period) { 1000 } else { 1 }
     }
 
     pub(super) fn name(self) -> &'static str {

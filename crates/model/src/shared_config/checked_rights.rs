@@ -2,7 +2,7 @@
 //!
 //! A node may lag, so its own check proves nothing. The leader compares those rights with the ones at the end of its log.
 
-use super::rules::{part, Part};
+use super::rules::{Part, part};
 use super::{State, Word};
 use sha2::{Digest, Sha256};
 

@@ -1,6 +1,6 @@
 //! What an administrator asks for, and the change that a leader makes of it.
 
-use super::{rules, Change, CheckedRights, EditId, State, User, UsersAndSettings, Word, SWITCH};
+use super::{Change, CheckedRights, EditId, SWITCH, State, User, UsersAndSettings, Word, rules};
 use redisraft_storage::limits::MAX_SHARED_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -62,8 +62,7 @@ pub const SETTINGS: [&str; 21] = [
 
 /// The word with which a joiner says that it can read such a log, and the refusal of one that does not.
 pub const JOINS_SHARING: &str = "SHARING";
-pub const JOINER_IS_TOO_OLD: &str =
-    "ERR this cluster's log holds users and settings (raft.share-config), or it is a group: only release 0.3 or later can join it";
+pub const JOINER_IS_TOO_OLD: &str = "ERR this cluster's log holds users and settings (raft.share-config), or it is a group: only release 0.3 or later can join it";
 
 /// How a change begins, whatever its numbers.
 pub const START: &[u8] = b"*5\r\n$6\r\nSHARED\r\n";
@@ -230,11 +229,7 @@ pub fn behind_members(mut payload: &[u8]) -> &[u8] {
 /// What a backup holds of a snapshot's `members`: the state, unless sharing was turned off.
 pub fn backed_up(members: &[u8]) -> &[u8] {
     let is_on = Change::behind_members(members).is_some_and(|whole| !whole.items.users.is_empty());
-    if is_on {
-        behind_members(members)
-    } else {
-        &[]
-    }
+    if is_on { behind_members(members) } else { &[] }
 }
 
 impl UsersAndSettings {

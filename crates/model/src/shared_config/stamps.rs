@@ -7,7 +7,7 @@
 //! * N15 A deletion outranks every change of the user that it deletes, and its stamp stays. So no copy brings that user
 //!   back: not one of a group that was down, of a backup, or of a group that has changed it meanwhile.
 
-use super::{rules, Edit, Scope, State, User, UsersAndSettings, Word, SWITCH};
+use super::{Edit, SWITCH, Scope, State, User, UsersAndSettings, Word, rules};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -197,13 +197,15 @@ mod tests {
         let [mut first, ..] = groups();
         for (name, life) in [("default", 2), ("a", 3), ("a", u64::MAX - 1), ("", 2)] {
             let stamps = [(name.into(), Stamp { life, ..Stamp::default() })].into();
-            assert!(first
-                .make(Edit::of_copy(
-                    Scope::Amend,
-                    "d",
-                    UsersAndSettings { stamps, ..UsersAndSettings::default() }
-                ))
-                .is_err());
+            assert!(
+                first
+                    .make(Edit::of_copy(
+                        Scope::Amend,
+                        "d",
+                        UsersAndSettings { stamps, ..UsersAndSettings::default() }
+                    ))
+                    .is_err()
+            );
         }
         assert!(State::sample("b").make(Edit { scope: Scope::Amend, ..all_of(&first) }).is_err());
     }

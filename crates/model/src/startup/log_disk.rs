@@ -3,11 +3,11 @@
 //! Segments, META, snapshots and the marks of a takeover are all written through it, so they never land in another
 //! directory that has got the same path. Without a log nothing is held, so the disk can be unmounted or replaced.
 
+use redisraft_storage::log::Log;
 use redisraft_storage::log::disk::{
-    parent_of, Disk, Displaced, FileHandle, Guard, Mode, OpenDirectory, Space, SystemDisk,
+    Disk, Displaced, FileHandle, Guard, Mode, OpenDirectory, Space, SystemDisk, parent_of,
 };
 use redisraft_storage::log::memory::MemoryDisk;
-use redisraft_storage::log::Log;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! The clock of elections and leases.
 
-use nix::time::{clock_gettime, ClockId};
+use nix::time::{ClockId, clock_gettime};
 
 /// Microseconds since boot, the same on both threads. The clock is monotonic and keeps running during a suspend, so
 /// that a suspended leader wakes up with its lease expired.

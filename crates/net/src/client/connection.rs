@@ -2,11 +2,11 @@
 
 use super::{CallError, Cause, Transport};
 use crate::tls::{Session, Tls};
-use crate::{by_the_system, BlockingStream, Resolve};
+use crate::{BlockingStream, Resolve, by_the_system};
 use nix::errno::Errno;
-use nix::sys::socket::{recv, MsgFlags};
+use nix::sys::socket::{MsgFlags, recv};
 use redisraft_resp::limits::MAX_LONG_REPLY_BYTES;
-use redisraft_resp::{encode_command, parse_long_reply, parse_reply, Reply, ReplyEnd, RespError};
+use redisraft_resp::{Reply, ReplyEnd, RespError, encode_command, parse_long_reply, parse_reply};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;

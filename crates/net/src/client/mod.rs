@@ -13,14 +13,14 @@ mod error;
 mod leader;
 mod retry;
 
-pub use connection::{try_port, Connection};
+pub use connection::{Connection, try_port};
 pub use error::{CallError, Cause, ErrorCode, Executed, Retryability};
 pub use leader::{LeaderClient, Login, Route, Timeouts, Transport};
-pub use retry::{retry, Clock, RetryPolicy, SystemClock};
+pub use retry::{Clock, RetryPolicy, SystemClock, retry};
 
 use crate::limits::MAX_REDIRECTS;
 use crate::tls::Tls;
-use crate::{by_the_system, Resolve};
+use crate::{Resolve, by_the_system};
 use redisraft_resp::Reply;
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,7 @@
 //! Each of these errors ends with the nonce of the connection. An error without the nonce is an ordinary reply, such as
 //! a script may return.
 
-use super::tag::{hexadecimal, BatchName};
+use super::tag::{BatchName, hexadecimal};
 use bytes::Bytes;
 
 /// The last bytes on the connection whose command has crashed or stalled the leader.

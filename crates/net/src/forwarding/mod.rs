@@ -18,9 +18,9 @@ mod window;
 pub use answers::{Aside, Harm, PoisonCommand};
 pub use endorsement::Endorsement;
 pub use framing::{Bounds, Delimiter, Framing};
-pub use proof::{challenge, proof, proven_secret, ForwardedSession};
+pub use proof::{ForwardedSession, challenge, proof, proven_secret};
 pub use session::selected_database;
-pub use tag::{hexadecimal, BatchName, Tag};
+pub use tag::{BatchName, Tag, hexadecimal};
 pub use window::ReplySize;
 
 use crate::limits::{
@@ -32,8 +32,8 @@ use crate::socket::Socket;
 use crate::{Event, PeerIdentity};
 use bytes::Bytes;
 use former_leaders::FormerLeaders;
-use mio::net::TcpStream;
 use mio::Token;
+use mio::net::TcpStream;
 use names::Names;
 use session::{Failure, Session, Step};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};

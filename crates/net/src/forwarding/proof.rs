@@ -9,8 +9,8 @@
 //! asked. The proof is of no use on another connection, nor for another node: a process that has taken the port of a
 //! dead node cannot pass it on to the next leader.
 
-use crate::handshake::fresh_nonce;
 use crate::PeerIdentity;
+use crate::handshake::fresh_nonce;
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex};

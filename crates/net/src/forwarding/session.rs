@@ -24,16 +24,16 @@
 
 use super::answers::{Aside, PoisonCommand};
 use super::framing::{Bounds, Delimiter, Framing};
-use super::proof::{proof, ForwardedSession};
+use super::proof::{ForwardedSession, proof};
 use super::window::Window;
-use super::{event, DECLINED, ONLY_FOR_NODES};
+use super::{DECLINED, ONLY_FOR_NODES, event};
 use crate::reactor::{Reactor, Readiness};
 use crate::send_queue::SendQueue;
 use crate::socket::{Filled, Socket};
 use crate::{BatchOutcome, Forward, PeerIdentity, Tag};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
-use redisraft_resp::{encode_command, parse_reply, write_array_header, write_bulk, Reply, RespError};
+use redisraft_resp::{Reply, RespError, encode_command, parse_reply, write_array_header, write_bulk};
 use redisraft_storage::limits::Secret;
 use std::collections::VecDeque;
 use std::io;
@@ -412,7 +412,7 @@ impl Session {
                     }
                     match aside? {
                         Some(Aside::Redirection(stream_ids)) => {
-                            return Err(Failure::Answered(BatchOutcome::Elsewhere { stream_ids }))
+                            return Err(Failure::Answered(BatchOutcome::Elsewhere { stream_ids }));
                         }
                         Some(Aside::Note(words)) => {
                             reactor.events.push(event(client, number, BatchOutcome::Note(words)))
@@ -467,12 +467,12 @@ impl Session {
                 // A real reply after a cut means that a slow script has begun, and the server has answered without the
                 // module.
                 None if self.is_cut => {
-                    return Err(Failure::Broken("a reply behind the end of a batch".into()))
+                    return Err(Failure::Broken("a reply behind the end of a batch".into()));
                 }
                 // Only the server's own commands are shared, and each of them writes something. So this is a surplus
                 // delimiter, which would shift the later replies (P24).
                 None if is_shared && reply.is_empty() => {
-                    return Err(Failure::Broken("a shared command without a reply".into()))
+                    return Err(Failure::Broken("a shared command without a reply".into()));
                 }
                 None => replies.push(reply.freeze()),
             }

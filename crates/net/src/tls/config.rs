@@ -31,7 +31,9 @@ pub enum TlsError {
         "neither tls-ca-cert-file nor tls-ca-cert-dir names an authority that signs the nodes' certificates"
     )]
     NoAuthority,
-    #[error("the trust settings of each authority rule out serverAuth or clientAuth, and a node is server and client")]
+    #[error(
+        "the trust settings of each authority rule out serverAuth or clientAuth, and a node is server and client"
+    )]
     Distrusted,
     #[error("{path}: {source}")]
     Unusable { path: PathBuf, source: rustls::Error },

@@ -1,7 +1,7 @@
 //! An X25519 key exchange outside of any TLS session, for `redisraft_node::rotation`.
 
-use rustls::crypto::aws_lc_rs::kx_group::X25519;
 use rustls::crypto::ActiveKeyExchange;
+use rustls::crypto::aws_lc_rs::kx_group::X25519;
 
 /// One half of an exchange. It is used once.
 pub struct KeyShare(Box<dyn ActiveKeyExchange>);

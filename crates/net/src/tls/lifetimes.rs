@@ -4,7 +4,7 @@
 //! followed from the node's own certificate, as a verifier would, and only what lies on that path counts as needed.
 
 use super::config::listed_authorities;
-use super::{pem, TlsFiles};
+use super::{TlsFiles, pem};
 use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, UtcTime};
 use der::{Decode, Reader, SliceReader, Tag, Tagged};
 use std::path::Path;
@@ -118,7 +118,7 @@ fn time(time: AnyRef) -> der::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rcgen::{date_time_ymd, BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
     type Issued = CertifiedIssuer<'static, KeyPair>;
 

@@ -1,6 +1,6 @@
 //! One TLS session. Links drive it without blocking; threads of their own use the blocking calls.
 
-use super::{config, Binding, Tls, TlsFiles};
+use super::{Binding, Tls, TlsFiles, config};
 use crate::send_queue::SendQueue;
 use bytes::BytesMut;
 use rustls::pki_types::ServerName;

@@ -1,6 +1,6 @@
 //! Forwarded batches with tags: the bounds of their replies, and poison reports. The test simulates the server.
 
-use crate::forward::{listen, outcome, request, NONCE};
+use crate::forward::{NONCE, listen, outcome, request};
 use crate::support::*;
 use redisraft_net::{BatchName, BatchOutcome, Delimiter, Forward, Harm, PoisonCommand, Tag};
 use std::net::TcpListener;
@@ -29,11 +29,7 @@ fn admit(listener: &TcpListener, node: &mut Node, unknown: &[&str], known: &str)
     }
     server.until(node, |input| input == command(&["RAFT.FORWARD", known]));
     let frame = |reply: &str| {
-        if ["DELIMITED", "ENDORSED"].contains(&known) {
-            delimited(reply)
-        } else {
-            reply.into()
-        }
+        if ["DELIMITED", "ENDORSED"].contains(&known) { delimited(reply) } else { reply.into() }
     };
     server.send(format!("${}\r\n{NONCE}\r\n", NONCE.len()).as_bytes());
     server.until(node, |input| input.ends_with(b"\r\n") && input.len() > 64);

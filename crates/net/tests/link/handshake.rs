@@ -3,9 +3,9 @@
 use crate::support::*;
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_net::limits::MAX_UNAUTHENTICATED_LINKS;
-use redisraft_net::{Event, PeerIdentity, Rejection, PROTOCOL_VERSION};
+use redisraft_net::{Event, PROTOCOL_VERSION, PeerIdentity, Rejection};
 use redisraft_resp::limits::MAX_FRAME_BYTES;
-use redisraft_resp::{parse_reply, Reply};
+use redisraft_resp::{Reply, parse_reply};
 use sha2::Sha256;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use nix::sys::socket::{
-    bind, connect, socket, AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage,
+    AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage, bind, connect, socket,
 };
 use redisraft_net::limits::MAX_CALLERS_PER_ID;
 use redisraft_net::{Caller, Event, Rejection};

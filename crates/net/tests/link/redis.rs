@@ -5,7 +5,7 @@
 
 use crate::support::*;
 use redisraft_net::{CaptureRequest, Event};
-use redisraft_resp::{parse_command, parse_reply, Limits, Reply};
+use redisraft_resp::{Limits, Reply, parse_command, parse_reply};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};

@@ -1,7 +1,7 @@
 //! TLS between nodes: which connections are accepted, and which are refused.
 
 use crate::certificates::{Authority, NAME};
-use crate::support::{command, config, frame, identity, run, Node, Raw};
+use crate::support::{Node, Raw, command, config, frame, identity, run};
 use redisraft_net::{Encryption, LinkConfig, Links, Rejection, Tls, TlsError, TlsFiles};
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
 use std::io::{Read, Write};

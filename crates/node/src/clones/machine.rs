@@ -6,7 +6,7 @@ use super::early_notices::EarlyNotices;
 use super::relocation::Relocation;
 use super::view::{Effect, View};
 use crate::frames::Presence;
-use crate::membership::{rank, Basis};
+use crate::membership::{Basis, rank};
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::RequestId;
 use redisraft_model::cluster::address::Addresses;

@@ -50,7 +50,7 @@ mod view;
 
 pub(super) use machine::Clones;
 
-use crate::frames::{kinds, Frame, MembershipFrame, Payload, PresenceFrame};
+use crate::frames::{Frame, MembershipFrame, Payload, PresenceFrame, kinds};
 use crate::membership::Basis;
 use crate::{Fatal, Node, World};
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use super::turns::{MAX_UNANSWERED, REPEAT_US, TURN_US, WISH_US};
 use super::*;
 use proptest::prelude::*;
-use std::sync::mpsc::{channel, Receiver, TryRecvError};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 const TIMEOUT_US: u64 = 400_000;
 /// The page tables of 50 GB.

@@ -5,7 +5,7 @@ use super::kinds::Comparison as Kind;
 use super::{Encoded, WireError};
 use bytes::Bytes;
 use redisraft_consensus::{Index, Position};
-use redisraft_model::dataset::digest::{Digest, ModuleValues, DIGEST_BYTES};
+use redisraft_model::dataset::digest::{DIGEST_BYTES, Digest, ModuleValues};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ComparisonFrame {

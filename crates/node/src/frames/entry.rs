@@ -2,7 +2,7 @@
 //!
 //! These frames bypass the consensus core, because an index and a term identify an entry under any leader.
 
-use super::fields::{decode_entries, put_entries, Fields};
+use super::fields::{Fields, decode_entries, put_entries};
 use super::kinds::Entry as Kind;
 use super::{Encoded, Payload, WireError};
 use redisraft_consensus::Position;

@@ -2,8 +2,8 @@
 
 use super::{Payload, WireError};
 use byteorder::{ByteOrder, LittleEndian};
-use redisraft_consensus::limits::{MAX_ENTRIES_PER_MESSAGE, MAX_ENTRY_BYTES};
 use redisraft_consensus::Position;
+use redisraft_consensus::limits::{MAX_ENTRIES_PER_MESSAGE, MAX_ENTRY_BYTES};
 use redisraft_storage::log::{Entry, Kind};
 
 /// Header bytes of one entry in an AppendEntries: term, kind, length, checksum.

@@ -1,7 +1,7 @@
 //! The form of [`Health`] inside a presence.
 
-use super::fields::Fields;
 use super::WireError;
+use super::fields::Fields;
 use redisraft_model::status::health::{Health, Problem};
 
 /// Stands for a number that is not known.

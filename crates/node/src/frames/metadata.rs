@@ -8,7 +8,7 @@ use redisraft_model::cluster::node_role::NodeRole;
 use redisraft_model::records::notifications::Demand;
 use redisraft_model::server::version::Server;
 use redisraft_model::status::backups::{BackupMetadata, CopyJobStatus, REPORTED_POINTS};
-use redisraft_model::status::gateways::{is_version, GatewayMetadata, Gateways, MAX_LISTED};
+use redisraft_model::status::gateways::{GatewayMetadata, Gateways, MAX_LISTED, is_version};
 use redisraft_model::status::preflight::{Certificate, Ineligibility, Preflight};
 use redisraft_model::status::timings::Timings;
 use redisraft_model::status::unanswered::Unanswered;

@@ -2,8 +2,8 @@
 
 use super::fields::Fields;
 use super::kinds::Presence as Kind;
-use super::membership::{format_addresses, parse_addresses, END};
-use super::{health, Encoded, WireError};
+use super::membership::{END, format_addresses, parse_addresses};
+use super::{Encoded, WireError, health};
 use bytes::Bytes;
 use redisraft_consensus::{Index, Position};
 use redisraft_model::cluster::address::Addresses;
@@ -108,8 +108,10 @@ mod tests {
             let Encoded { kind, header, .. } = encode(&frame);
             assert_eq!(decode(kind, &header, &Bytes::new()).as_ref(), Ok(&frame));
             assert!((0..header.len()).all(|end| decode(kind, &header[..end], &Bytes::new()).is_err()));
-            assert!((0..=u8::MAX)
-                .all(|more| decode(kind, &[&header[..], &[more]].concat(), &Bytes::new()).is_err()));
+            assert!(
+                (0..=u8::MAX)
+                    .all(|more| decode(kind, &[&header[..], &[more]].concat(), &Bytes::new()).is_err())
+            );
             assert!(decode(kind, &header, &Bytes::from_static(b"x")).is_err());
         }
     }

@@ -3,7 +3,7 @@
 //! The header holds little-endian fields. Only AppendEntries has a payload: the bytes of its entries, one after the
 //! other.
 
-use super::fields::{decode_entries, put_entries, Fields, ENTRY_HEADER_BYTES};
+use super::fields::{ENTRY_HEADER_BYTES, Fields, decode_entries, put_entries};
 use super::kinds::Raft;
 use super::{Encoded, Payload, WireError};
 use redisraft_consensus::{Body, EntryKind, EntryMeta, Message};

@@ -84,16 +84,13 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<SliceFr
         Kind::Readout => {
             let (readers, cursor, length) =
                 (fields.u64()?, fields.u64()?, fields.u32()? as usize * SEEN_BYTES);
-            let seen =
-                payload.get(..length).ok_or_else(malformed)?.chunks_exact(SEEN_BYTES).map(
-                    |bytes| match bytes[0] {
-                        0 => ItemDigest::Missing,
-                        1 => {
-                            ItemDigest::Value(u64::from_le_bytes(bytes[1..].try_into().expect("eight bytes")))
-                        }
-                        _ => ItemDigest::Unknown,
-                    },
-                );
+            let seen = payload.get(..length).ok_or_else(malformed)?.as_chunks::<SEEN_BYTES>().0.iter().map(
+                |bytes| match bytes[0] {
+                    0 => ItemDigest::Missing,
+                    1 => ItemDigest::Value(u64::from_le_bytes(bytes[1..].try_into().expect("eight bytes"))),
+                    _ => ItemDigest::Unknown,
+                },
+            );
             let readout = Readout { seen: seen.collect(), readers, listed: payload.slice(length..), cursor };
             SliceFrame::Reply { id, readout: Ok(readout) }
         }

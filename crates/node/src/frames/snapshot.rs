@@ -80,7 +80,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Snapsho
             SnapshotFrame::Want { id, offset, bytes: fields.u32()? }
         }
         Kind::Offer | Kind::Want => {
-            return Err(WireError::Length { kind, length: header.len() + payload.len() })
+            return Err(WireError::Length { kind, length: header.len() + payload.len() });
         }
         Kind::Part => {
             let (id, offset) = id_and_offset(&mut fields)?;

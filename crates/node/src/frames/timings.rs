@@ -1,7 +1,7 @@
 //! The form of [`Timings`] in a node's metadata: one line `timing=KIND WORD ..` for each part.
 
 use redisraft_model::status::timings::{
-    is_command_name, Clock, Pause, Timing, Timings, Work, MAX_PAUSES, MAX_ROUND_TRIPS,
+    Clock, MAX_PAUSES, MAX_ROUND_TRIPS, Pause, Timing, Timings, Work, is_command_name,
 };
 use std::str::Split;
 

@@ -24,7 +24,7 @@
 
 use crate::replication::LocalServer;
 use redisraft_consensus::{Index, NodeId, Raft, Role, Term};
-use redisraft_model::bridge::{Answer, RequestId, LEADS_ON};
+use redisraft_model::bridge::{Answer, LEADS_ON, RequestId};
 
 /// The target is close enough when one round of catching up takes at most this long. Clients then wait about as long
 /// for the rest.

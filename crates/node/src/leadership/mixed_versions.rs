@@ -11,7 +11,7 @@
 use super::backoff::Backoff;
 use super::view::View;
 use redisraft_consensus::NodeId;
-use redisraft_model::server::version::{can_follow, Server};
+use redisraft_model::server::version::{Server, can_follow};
 
 /// How often a leader checks the versions.
 const LOOK_US: u64 = 100_000;

@@ -198,10 +198,11 @@ impl Node {
 
     /// `RAFT.TRANSFER_LEADER node FORCE`.
     pub fn on_forced_transfer<W: World>(&mut self, world: &mut W, request_id: RequestId, target: NodeId) {
-        if self.raft.role() == Role::Leader && !self.leadership.is_handing_over() {
-            if let Err(reason) = self.begin_handover(world, Some(target)) {
-                return world.bridge().answer(request_id, Answer::Refused(reason));
-            }
+        if self.raft.role() == Role::Leader
+            && !self.leadership.is_handing_over()
+            && let Err(reason) = self.begin_handover(world, Some(target))
+        {
+            return world.bridge().answer(request_id, Answer::Refused(reason));
         }
         self.on_transfer(world, request_id, Some(target));
     }
@@ -344,7 +345,9 @@ impl Node {
             || is_stuck;
         if leads && should_go && !self.settings.witness && self.leadership.handover.take_offer(now_us) {
             if let Some(successor) = replacement {
-                log::warn!("the local server does not get ready: another node is to lead. Unless it is loading, raise maxclients");
+                log::warn!(
+                    "the local server does not get ready: another node is to lead. Unless it is loading, raise maxclients"
+                );
                 self.hand_over_to(successor, true, now_us);
             } else if let Err(reason) = self.begin_handover(world, None) {
                 log::warn!("leadership cannot be handed over: {reason}");

@@ -12,7 +12,7 @@
 //! to one of them, but never to a former leader to which it could not forward commands itself.
 
 use super::backoff::Backoff;
-use redisraft_model::status::unanswered::{Unanswered, UNANSWERED_US};
+use redisraft_model::status::unanswered::{UNANSWERED_US, Unanswered};
 use redisraft_model::time::stopwatch::Stopwatch;
 
 /// What a leading node passes in at each turn.

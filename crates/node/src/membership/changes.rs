@@ -3,9 +3,9 @@
 //! Each entry adds, promotes, demotes, moves or removes one node, so any majority before it overlaps any after it.
 //! The core accepts a change only when the previous one and an entry of the leader's own term are committed.
 
+use super::ClusterMembership;
 use super::moves::Move;
 use super::removal::ANY_ROUND;
-use super::ClusterMembership;
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use redisraft_consensus::{Input, NodeId, Refusal, Role};
@@ -245,7 +245,7 @@ impl Node {
         let same = |(known, member): &(&NodeId, &Member)| *member == joiner && (id == 0 || id == **known);
         let committed =
             self.membership.history.entries.iter().rev().find(|(index, _)| *index <= self.committed)?;
-        let known = *committed.1 .0.iter().find(same)?.0;
+        let known = *committed.1.0.iter().find(same)?.0;
         self.raft.progress().any(|(peer, progress)| peer == known && progress.matched == 0).then_some(known)
     }
 
@@ -375,7 +375,7 @@ impl Node {
                 members.0.remove(&removal.id);
             }
             Change::NeedGroups { .. } if self.membership.needs.groups_at(self.committed) => {
-                return Next::Done
+                return Next::Done;
             }
             Change::NeedGroups { wait_until_us, .. } => {
                 if let Some(reason) = self.groups_blocker(world) {

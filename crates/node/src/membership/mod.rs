@@ -29,10 +29,10 @@ mod removal;
 mod removed;
 mod replacement;
 
-use crate::frames::{kinds, Frame, MembershipFrame};
+use crate::frames::{Frame, MembershipFrame, kinds};
 use crate::{Node, World};
 use address_book::AddressBook;
-pub(super) use address_book::{rank, Basis};
+pub(super) use address_book::{Basis, rank};
 pub(super) use changes::random_id;
 use changes::{Change, Changes};
 use history::History;

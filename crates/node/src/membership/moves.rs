@@ -1,7 +1,7 @@
 //! Members whose announced addresses differ from those in the log, and moves that are not committed yet.
 
-use super::changes::Change;
 use super::ClusterMembership;
+use super::changes::Change;
 use crate::clones::Clones;
 use redisraft_consensus::{Index, NodeId};
 use redisraft_model::cluster::address::Addresses;

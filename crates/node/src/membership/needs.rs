@@ -5,7 +5,7 @@
 
 use crate::frames::NodeMetadata;
 use redisraft_consensus::{Index, NodeId};
-use redisraft_model::cluster::members::{needs_groups, Members};
+use redisraft_model::cluster::members::{Members, needs_groups};
 
 /// The version of the peer protocol of the first release that has groups.
 const GROUPS_VERSION: u32 = 3;

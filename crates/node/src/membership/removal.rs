@@ -11,8 +11,8 @@
 //! **A leader hands over first**, which clients do not notice, and then asks its successor to remove it. If it
 //! committed its own removal and stopped, the clients held at that moment would be closed with an unknown outcome.
 
-use super::changes::{too_many, AskedBy, Change, Removal};
 use super::ClusterMembership;
+use super::changes::{AskedBy, Change, Removal, too_many};
 use crate::frames::{Frame, MembershipFrame};
 use crate::{Node, World};
 use redisraft_consensus::{NodeId, PeerProgress, Role};

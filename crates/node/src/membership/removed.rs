@@ -4,8 +4,8 @@
 //! once and whenever the node makes contact later. A committed removal is final, because ids are never reused. Frames
 //! of a removed node have no other effect.
 
-use super::history::History;
 use super::Effect;
+use super::history::History;
 use crate::frames::{Frame, MembershipFrame};
 use redisraft_consensus::{Index, NodeId};
 use std::collections::BTreeMap;

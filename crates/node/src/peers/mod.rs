@@ -13,11 +13,11 @@ mod records;
 mod warnings;
 
 use crate::frames::{
-    kinds, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame,
+    EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame, kinds,
 };
 use crate::limits::MEMORY_SEGMENT_MAX_BYTES;
 use crate::timeline::taps::DEMAND_US;
-use crate::{forks, Node, World};
+use crate::{Node, World, forks};
 use failure_detector::{FailureDetector, NO_ENTRY};
 use health::PeerLags;
 use metadata::{Broadcast, ProgressReports};
@@ -26,11 +26,11 @@ use presences::{PresenceTimer, SILENCE_US};
 use reach::Reach;
 pub(super) use records::Records;
 use redisraft_consensus::{Index, NodeId, Role};
-use redisraft_model::bridge::findings::{Findings, RestartRisk};
 use redisraft_model::bridge::ToMain;
+use redisraft_model::bridge::findings::{Findings, RestartRisk};
 use redisraft_model::cluster::node_role::NodeRole;
 use redisraft_model::records::notifications::Demand;
-use redisraft_model::status::health::{Health, Problem, Reported, MAX_LAG_MS};
+use redisraft_model::status::health::{Health, MAX_LAG_MS, Problem, Reported};
 use redisraft_model::status::preflight::{Ineligibility, Preflight};
 use redisraft_model::status::unanswered::Unanswered;
 use redisraft_net::{Caller, Forward, Forwarded};

@@ -5,10 +5,10 @@
 //! The probes continue until a reply arrives, because a node that is not ready may get no further commands.
 
 use redisraft_consensus::{NodeId, Term};
-use redisraft_gateway::probe::{self, ProbeFailure, PROBE_CONNECTION};
 use redisraft_gateway::Event;
+use redisraft_gateway::probe::{self, PROBE_CONNECTION, ProbeFailure};
 use redisraft_model::bridge::ToLinks;
-use redisraft_model::status::unanswered::{Unanswered, UNANSWERED_US};
+use redisraft_model::status::unanswered::{UNANSWERED_US, Unanswered};
 use redisraft_model::time::stopwatch::Stopwatch;
 use redisraft_net::Forwarded;
 use std::collections::BTreeMap;

@@ -24,12 +24,12 @@
 //! Witnesses have no dataset, and do not count. Two nodes beside one thus find a difference, but cannot tell who is right.
 
 use super::slices::{self, Effect, Slices};
-use crate::frames::{kinds, ComparisonFrame, Frame, SliceFrame};
+use crate::frames::{ComparisonFrame, Frame, SliceFrame, kinds};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use redisraft_consensus::{Index, Input, NodeId, Position, Role};
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
-use redisraft_model::dataset::digest::{Digest, ModuleValues, IN_VALUES};
+use redisraft_model::dataset::digest::{Digest, IN_VALUES, ModuleValues};
 use redisraft_model::dataset::slices::{Slice, Unread};
 use redisraft_model::server::version::Server;
 use redisraft_model::status::ComparisonStatus;
@@ -480,7 +480,7 @@ impl Node {
             }
             // Another dataset may have been loaded since.
             ComparisonFrame::Differs { at } if self.repair.datasets.own_load == self.server.loads => {
-                return self.dataset_differs(world, at.index)
+                return self.dataset_differs(world, at.index);
             }
             ComparisonFrame::Differs { .. } => {}
             ComparisonFrame::Renew { through }

@@ -22,7 +22,7 @@ use crate::limits::ENTRY_TARGET_BYTES;
 use bytes::{Bytes, BytesMut};
 use redisraft_consensus::limits::MAX_ENTRY_BYTES;
 use redisraft_model::bridge::FINAL_SEQUENCE;
-use redisraft_model::effects::touched::{is_message, Words};
+use redisraft_model::effects::touched::{Words, is_message};
 use redisraft_model::limits::WHOLE_TURN_BYTES;
 use redisraft_model::records::authors;
 use redisraft_model::records::receipts::{is_control_record, split_control_record};

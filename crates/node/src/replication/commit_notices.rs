@@ -131,11 +131,7 @@ mod tests {
         let (now_us, commit) = (notices.committed_at_us.unwrap_or(0) + pause_us, notices.commit + 1);
         notices.sent(2, commit - 1);
         let due = notices.take_due(now_us, commit, [(2, commit)].into_iter());
-        if due.is_empty() {
-            notices.deadline_us() - now_us
-        } else {
-            0
-        }
+        if due.is_empty() { notices.deadline_us() - now_us } else { 0 }
     }
 
     #[test]

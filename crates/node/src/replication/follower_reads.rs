@@ -18,9 +18,9 @@
 //!
 //! Readers of `RAFT.CHANGES` share these requests, and need only the index. For them a leader asks itself.
 
+use super::LocalServer;
 use super::read_requests::{Leader, ReadRequests};
 use super::role::{Following, ServerRole};
-use super::LocalServer;
 use crate::frames::{Frame, ReadFrame, ReadRequest};
 use crate::{Fatal, Node, World};
 use redisraft_consensus::{Index, Input, NodeId, Role};

@@ -1,10 +1,10 @@
 //! Following: the local server is fed committed entries, and nothing else but the keys of a rollback (N1).
 
-use super::feed::{Feed, CHUNK_BYTES, WINDOW_BYTES};
+use super::LocalServer;
+use super::feed::{CHUNK_BYTES, Feed, WINDOW_BYTES};
 use super::role::{DatasetPosition, Following, Idle, ServerRole};
 use super::rollback::{self, Leader, Rollback};
-use super::LocalServer;
-use crate::frames::{kinds, Frame, RollbackFrame};
+use crate::frames::{Frame, RollbackFrame, kinds};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use redisraft_consensus::{Index, Role};

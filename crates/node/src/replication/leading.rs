@@ -1,16 +1,16 @@
 //! Leading: the local server executes, its effects become entries, executed batches are released once committed.
 
+use super::LocalServer;
 use super::batches::{ExecutedBatches, Held, Need};
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece, Published};
 use super::deposed::Deposed;
 use super::role::{DatasetPosition, Following, Leading, ServerRole};
 use super::rollback::answering::{self, Effect};
-use super::LocalServer;
 use crate::frames::Frame;
 use crate::{Fatal, Node, World};
 use redisraft_consensus::limits::MAX_ENTRY_BYTES;
 use redisraft_consensus::{Input, Position, Role};
-use redisraft_model::bridge::{Epoch, SelfTest, ToMain, FINAL_SEQUENCE};
+use redisraft_model::bridge::{Epoch, FINAL_SEQUENCE, SelfTest, ToMain};
 use redisraft_model::time::stopwatch::Stopwatch;
 use redisraft_storage::log::{Entry, Kind};
 

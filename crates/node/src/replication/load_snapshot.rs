@@ -9,9 +9,9 @@
 //! The dataset is emptied first, so that the server loads from the socket and does not overwrite the user's own dump.
 //! The stream starts with `SELECT 0`, because an RDB can name another database for it.
 
-use super::feed::{Feed, EMPTY_RDB};
-use super::role::{Following, ServerRole};
 use super::LocalServer;
+use super::feed::{EMPTY_RDB, Feed};
+use super::role::{Following, ServerRole};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use redisraft_consensus::Index;

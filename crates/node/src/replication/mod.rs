@@ -54,7 +54,7 @@ use redisraft_consensus::{Index, Input, NodeId};
 use redisraft_model::bridge::ToMain;
 use redisraft_model::tap::Heard;
 use role::{Following, Idle, ServerRole};
-use rollback::{answering::Answering, Rollback};
+use rollback::{Rollback, answering::Answering};
 use witness::LastDataset;
 
 /// The state of the server that this node runs in.

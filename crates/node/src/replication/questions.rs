@@ -1,8 +1,8 @@
 //! What the other components ask of the local server. Only this folder knows the roles behind the answers.
 
+use super::LocalServer;
 use super::feed::Feed;
 use super::role::{Following, Idle, ServerRole};
-use super::LocalServer;
 use redisraft_consensus::Index;
 use redisraft_model::bridge::Epoch;
 use redisraft_model::records::timestamp::Timestamp;
@@ -117,10 +117,10 @@ impl LocalServer {
 
     /// The main thread has stopped executing for hand-over `attempt`, and its stream ends at `offset`.
     pub fn sealed(&mut self, attempt: u64, offset: u64) {
-        if let ServerRole::Leading(leading) | ServerRole::Draining(leading) = &mut self.role {
-            if leading.sealing == Some(attempt) {
-                leading.sealed = Some(offset);
-            }
+        if let ServerRole::Leading(leading) | ServerRole::Draining(leading) = &mut self.role
+            && leading.sealing == Some(attempt)
+        {
+            leading.sealed = Some(offset);
         }
     }
 

@@ -4,8 +4,8 @@
 //! a distance several are under way, if the leader answers each. A leader of an earlier release keeps only a node's newest
 //! request, and would never answer if each were replaced during its round.
 
-use redisraft_consensus::pacing::Pacing;
 use redisraft_consensus::NodeId;
+use redisraft_consensus::pacing::Pacing;
 use std::collections::VecDeque;
 
 #[derive(Clone, Copy, Debug)]

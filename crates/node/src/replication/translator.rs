@@ -20,7 +20,7 @@
 //! Each call does a bounded amount of work, however long an entry is. Long commands are shared with the log, not
 //! copied.
 
-use super::expected_errors::{crosses_databases, ExpectedErrors};
+use super::expected_errors::{ExpectedErrors, crosses_databases};
 use bytes::{Bytes, BytesMut};
 use redisraft_model::effects::stream_options::StreamOptions;
 use redisraft_model::effects::touched::Touched;
@@ -224,15 +224,15 @@ impl Translator {
         if is_short_set(command, &self.args) {
             return self.merge(command, None, row, out);
         }
-        if let [name, _, fields @ ..] = &self.args[..] {
-            if Cause::of(&command[name.clone()], command.len()).is_some() {
-                // The length of each such name has one digit.
-                self.merge(command, Some((&command[name.start - 4..name.end + 2], messages)), row, out);
-                if !fields.is_empty() || command[name.clone()].eq_ignore_ascii_case(b"HDEL") {
-                    self.end_row(row, out); // the next key would be taken for a field
-                }
-                return;
+        if let [name, _, fields @ ..] = &self.args[..]
+            && Cause::of(&command[name.clone()], command.len()).is_some()
+        {
+            // The length of each such name has one digit.
+            self.merge(command, Some((&command[name.start - 4..name.end + 2], messages)), row, out);
+            if !fields.is_empty() || command[name.clone()].eq_ignore_ascii_case(b"HDEL") {
+                self.end_row(row, out); // the next key would be taken for a field
             }
+            return;
         }
         self.end_row(row, out);
         if self.errors.is_misplaced(|at| command.get(self.args.get(at)?.clone())) {

@@ -13,10 +13,10 @@
 //! The server still becomes a replica of the module, and is given an empty dataset. It thus drops what it has loaded from
 //! a dump of its own, takes no writes, and can finish its self-test.
 
+use super::LocalServer;
 use super::feed::{EMPTY_RDB, PING};
 use super::following::PING_PERIOD_US;
 use super::role::{Idle, ServerRole};
-use super::LocalServer;
 use crate::{Fatal, World};
 use bytes::Bytes;
 use redisraft_model::bridge::ToMain;

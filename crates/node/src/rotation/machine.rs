@@ -1,6 +1,6 @@
 //! The decisions of a rotation: as the node that was asked, as a member, and as the leader.
 
-use super::keyring::{name, seal, unseal, KeyShare, Keyring};
+use super::keyring::{KeyShare, Keyring, name, seal, unseal};
 use crate::frames::{PublicKey, RotationFrame, Sealed, SecretNames};
 use redisraft_consensus::{NodeId, Term};
 use redisraft_model::bridge::{Answer, RequestId};
@@ -113,11 +113,7 @@ impl Rotation {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        if self.has_work() {
-            self.repeat_us
-        } else {
-            u64::MAX
-        }
+        if self.has_work() { self.repeat_us } else { u64::MAX }
     }
 
     pub(super) fn take_effects(&mut self) -> Vec<Effect> {
@@ -139,7 +135,7 @@ impl Rotation {
     }
 
     /// The requests that are open, for a node that leaves its cluster.
-    pub fn take_requests(&mut self) -> impl Iterator<Item = RequestId> {
+    pub fn take_requests(&mut self) -> impl Iterator<Item = RequestId> + use<> {
         std::mem::take(&mut self.requests).into_values().map(|(request_id, _)| request_id)
     }
 

@@ -1,7 +1,7 @@
 //! Rotations among three nodes whose frames, disks and leaders the test controls.
 
 use super::keyring::name;
-use super::machine::{Effect, Rotation, View, GRACE_US, TIMEOUT_US};
+use super::machine::{Effect, GRACE_US, Rotation, TIMEOUT_US, View};
 use super::{KeyShare, Keyring};
 use crate::frames::{Frame, PublicKey, RotationFrame};
 use redisraft_consensus::random::split_mix;

@@ -3,14 +3,14 @@
 //! The local server and its data stay untouched until then. On a timeout the node is removed from the cluster again,
 //! and the administrator is told which port to open.
 
-use super::invitation::{used_up, withdraw, OPEN_IT, PORT_TIMEOUT};
-use super::{start, Runtime};
+use super::invitation::{OPEN_IT, PORT_TIMEOUT, used_up, withdraw};
+use super::{Runtime, start};
 use crate::{Node, World};
 use redisraft_consensus::NodeId;
 use redisraft_model::bridge::{Answer, Bridge, RequestId, ToMain, ToNode};
-use redisraft_net::client::{try_port, Client};
-use std::sync::mpsc::{channel, Receiver};
+use redisraft_net::client::{Client, try_port};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 /// Contact normally takes less than a second, but may take much longer on a busy machine.

@@ -9,10 +9,10 @@ use redisraft_model::server::capabilities::Capabilities;
 use redisraft_model::settings::check_cluster_name;
 use redisraft_model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
 use redisraft_net::client::{
-    retry, try_port, CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock,
+    CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock, retry, try_port,
 };
 use redisraft_net::is_cluster_id;
-use redisraft_resp::{info_field, Reply};
+use redisraft_resp::{Reply, info_field};
 use redisraft_storage::limits::SECRET_BYTES;
 use std::time::{Duration, Instant};
 

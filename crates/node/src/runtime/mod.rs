@@ -24,13 +24,13 @@ pub use crate::snapshots::dump_name;
 use crate::{Fatal, Node, World};
 use busy_poll::BusyPoll;
 use first_contact::FirstContact;
+use invitation::JoinResult;
 #[doc(hidden)]
 pub use invitation::invitation_of;
-use invitation::JoinResult;
 use redisraft_consensus::Role;
-use redisraft_gateway::{Endorser, Gateway, ENDORSING_CONNECTION, PROBE_CONNECTION};
+use redisraft_gateway::{ENDORSING_CONNECTION, Endorser, Gateway, PROBE_CONNECTION};
 use redisraft_model::bridge::{
-    Answer, Bridge, Replies, ToLinks, ToMain, ToNode, ToRaft, ToRuntime, REPORT_CONNECTION,
+    Answer, Bridge, REPORT_CONNECTION, Replies, ToLinks, ToMain, ToNode, ToRaft, ToRuntime,
 };
 use redisraft_model::shared_config::Change;
 use redisraft_model::startup::setup::Setup;
@@ -40,10 +40,10 @@ use redisraft_storage::halt::AtWork;
 use redisraft_storage::log::{Kind, Log};
 pub use snapshots::beside;
 use snapshots::{OnDisk, Worker};
-pub use start::{check, read_back};
 use start::{Founding, Joining};
-use std::sync::mpsc::{channel, Receiver, Sender};
+pub use start::{check, read_back};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use world::RealWorld;
 
@@ -346,10 +346,10 @@ impl Runtime {
     }
 
     fn tell_links(&mut self, request: ToLinks) {
-        if let (Some(node), ToLinks::Forward(batch)) = (&mut self.node, &request) {
-            if batch.client != REPORT_CONNECTION {
-                node.on_forward(batch, self.world.now_us());
-            }
+        if let (Some(node), ToLinks::Forward(batch)) = (&mut self.node, &request)
+            && batch.client != REPORT_CONNECTION
+        {
+            node.on_forward(batch, self.world.now_us());
         }
         let links = &mut self.world.links;
         // The main thread may have seen a new term in the status before it is told of the leader.

@@ -96,7 +96,7 @@ fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Resu
         Some(None) => {
             return Ok(
                 is_late.then_some(Reply::Refused("no leader has confirmed that this node is up to date"))
-            )
+            );
         }
         Some(Some(index)) => *waiting.wanted.get_or_insert(index),
         None => current.min(*waiting.wanted.get_or_insert(current)),

@@ -1,7 +1,7 @@
 //! Retires a removed node: its log is moved aside, and the process continues without a node.
 
-use super::snapshots::Worker;
 use super::Runtime;
+use super::snapshots::Worker;
 use crate::World;
 use redisraft_model::bridge::ToMain;
 use redisraft_model::startup::setup::Setup;

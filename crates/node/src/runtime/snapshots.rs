@@ -6,14 +6,14 @@ use crate::Fatal;
 use mio::Waker;
 use redisraft_model::startup::setup::Setup;
 use redisraft_net::Links;
-use redisraft_storage::log::disk::Disk;
 use redisraft_storage::log::Log;
-use redisraft_storage::snapshot::{About, Done, Job, SnapshotError, Store, WaitingReads, STEP_PAUSE};
+use redisraft_storage::log::disk::Disk;
+use redisraft_storage::snapshot::{About, Done, Job, STEP_PAUSE, SnapshotError, Store, WaitingReads};
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Instant;
 

@@ -1,12 +1,12 @@
 //! Starts a node: from an existing log, by `INIT`, or by `JOIN`.
 
 use super::first_contact::FirstContact;
-use super::invitation::{ask, Invitation, Joiner};
+use super::invitation::{Invitation, Joiner, ask};
 use super::leftovers::half_written_dumps;
 use super::retire::put_away;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
-use super::{snapshots, takeover, Runtime};
+use super::{Runtime, snapshots, takeover};
 use crate::frames::entry_meta;
 use crate::limits::{EXACT_ENTRIES, MEMORY_SEGMENT_MAX_BYTES};
 use crate::membership::random_id;
@@ -354,10 +354,11 @@ impl Runtime {
     /// Sets an incomplete log aside, so that `INIT` can be tried again. A log that this process has not made stays.
     pub(super) fn discard_new_log(&self) {
         let Setup { disk, log_directory, .. } = &self.setup;
-        if disk.is_held() && Log::exists_on(disk.as_ref(), log_directory) {
-            if let Err(error) = set_aside(&self.setup) {
-                log::error!("{error}");
-            }
+        if disk.is_held()
+            && Log::exists_on(disk.as_ref(), log_directory)
+            && let Err(error) = set_aside(&self.setup)
+        {
+            log::error!("{error}");
         }
         disk.release();
     }
@@ -421,7 +422,7 @@ impl Runtime {
         }
         let settings = self.setup.settings.clone();
         let capabilities = capabilities.filter(|_| !settings.witness); // its server executes nothing
-                                                                       // Before the cluster is asked, because an invitation may replace the node whose log that is.
+        // Before the cluster is asked, because an invitation may replace the node whose log that is.
         let credentials = match self.setup.disk.check_vacant().and_then(|()| settings.credentials()) {
             Ok(credentials) => credentials,
             Err(reason) => return self.world.bridge.answer(request_id, Answer::Refused(reason)),

@@ -9,8 +9,8 @@ use crate::rotation::Keyring;
 use crate::{Damage, World};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
-use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::bridge::Bridge;
+use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::Settings;
 use redisraft_model::startup::setup::Setup;
@@ -342,7 +342,7 @@ impl World for RealWorld {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft_net::{by_the_system, LinkConfig};
+    use redisraft_net::{LinkConfig, by_the_system};
     use redisraft_storage::log::{Identity, Kind, Options};
     use std::net::Ipv4Addr;
     use std::path::Path;

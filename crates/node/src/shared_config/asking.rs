@@ -3,9 +3,9 @@
 //! A request is for the leader of one term, and its change names it. When an entry of a later term is committed, this
 //! node has therefore seen the change, or there will never be one. So a request outlives its leader, and is made once (N12).
 
-use super::differences::Differences;
-use super::view::{Effect, View, RESEND_US};
 use super::Ledger;
+use super::differences::Differences;
+use super::view::{Effect, RESEND_US, View};
 use crate::frames::{EditOutcome, Made, SharingFrame};
 use redisraft_consensus::Term;
 use redisraft_model::bridge::{Answer, RequestId};
@@ -153,18 +153,18 @@ impl Asking {
         match &request.result {
             Some(EditOutcome::Refused(reason)) => return Some(Answer::Refused(reason.clone())),
             Some(EditOutcome::Outdated { version }) if ledger.applied() >= *version => {
-                return Some(Answer::Outdated)
+                return Some(Answer::Outdated);
             }
             Some(EditOutcome::Outdated { .. }) => return is_late.then(|| Answer::Refused(LAGS.into())),
             // The server passes the change on to other groups, so it must have it.
             Some(EditOutcome::Made(made))
                 if ledger.applied() < made.version && ledger.committed().deployment.is_some() =>
             {
-                return is_late.then(|| Answer::Refused(NOT_PASSED_ON.into()))
+                return is_late.then(|| Answer::Refused(NOT_PASSED_ON.into()));
             }
             Some(EditOutcome::Made(made)) => {
                 return (ledger.applied() >= made.version || is_late)
-                    .then_some(Answer::Count(made.deleted_users))
+                    .then_some(Answer::Count(made.deleted_users));
             }
             None => {}
         }

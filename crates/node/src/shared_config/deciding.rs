@@ -3,9 +3,9 @@
 //! It waits for the members that it hears, so that an answered change is normally in force everywhere. Safety does not
 //! depend on that wait (N13). A member that is down is not asked: if its server refuses the change later, it differs.
 
-use super::differences::Differences;
-use super::view::{Effect, View, RESEND_US};
 use super::Ledger;
+use super::differences::Differences;
+use super::view::{Effect, RESEND_US, View};
 use crate::frames::{EditOutcome, Made, SharingFrame};
 use redisraft_consensus::{NodeId, Term};
 use redisraft_model::shared_config::{Asker, Change, Decision, Edit, EditId, State, UsersAndSettings};

@@ -8,7 +8,7 @@ use super::view::{Effect, View};
 use crate::frames::{NodeMetadata, SharingFrame};
 use redisraft_consensus::{Index, NodeId, Term};
 use redisraft_model::cluster::members::Member;
-use redisraft_model::shared_config::profile::{self, Difference, Party, Profile, Values, BEING_READ, USERS};
+use redisraft_model::shared_config::profile::{self, BEING_READ, Difference, Party, Profile, USERS, Values};
 use std::collections::BTreeMap;
 
 /// How often the comparison is repeated for a change of members or of the leader, and the profile for a lost frame.
@@ -133,11 +133,7 @@ impl Differences {
     }
 
     fn profile_of(&self, view: &View, id: NodeId) -> Option<&Profile> {
-        if id == view.id {
-            self.own.as_ref()
-        } else {
-            self.of_peers.get(&id)
-        }
+        if id == view.id { self.own.as_ref() } else { self.of_peers.get(&id) }
     }
 
     fn compare(&mut self, view: &View, effects: &mut Vec<Effect>) {

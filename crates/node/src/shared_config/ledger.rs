@@ -14,7 +14,7 @@
 use super::recent::RecentChanges;
 use redisraft_consensus::Index;
 use redisraft_model::bridge::{Bridge, ToMain};
-use redisraft_model::shared_config::{Change, State, ToServer, SWITCH};
+use redisraft_model::shared_config::{Change, SWITCH, State, ToServer};
 use redisraft_storage::log::Entry;
 use redisraft_storage::snapshot::About;
 use std::collections::VecDeque;

@@ -33,7 +33,7 @@ mod view;
 
 pub use ledger::Ledger;
 
-use crate::frames::{kinds, Frame, SharingFrame};
+use crate::frames::{Frame, SharingFrame, kinds};
 use crate::{Fatal, Node, World};
 use asking::Asking;
 use confirming::Confirming;

@@ -18,8 +18,7 @@ const TIMEOUT_US: u64 = 60_000_000;
 /// The log's helper does not wake the node.
 const POLL_US: u64 = 20_000;
 const BEHIND: &str = "this node hears no leader, or is far behind it: ask again when RAFT.HEALTH says ready";
-const NEEDED: &str =
-    "a follower, gateway, external replica, reader of RAFT.CHANGES or backup that lags still needs the \
+const NEEDED: &str = "a follower, gateway, external replica, reader of RAFT.CHANGES or backup that lags still needs the \
                       old entries: let it catch up, and ask again";
 
 #[derive(Clone, Copy)]

@@ -15,7 +15,7 @@ use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use redisraft_consensus::{Index, Input, NodeId, Position, Role};
 use redisraft_model::cluster::members::Members;
-use redisraft_model::limits::{MAX_SNAPSHOT_PARTS, MAX_SNAPSHOT_PART_BYTES};
+use redisraft_model::limits::{MAX_SNAPSHOT_PART_BYTES, MAX_SNAPSHOT_PARTS};
 use redisraft_model::settings::Settings;
 use redisraft_net::limits::MAX_PEER_QUEUE_BYTES;
 use redisraft_storage::snapshot::{About, Id, Job, SnapshotError};
@@ -309,7 +309,7 @@ impl Node {
         let members = match Members::decode(&about.members) {
             Ok(members) => members,
             Err(error) => {
-                return log::error!("node {from} offers a snapshot with unreadable members: {error}")
+                return log::error!("node {from} offers a snapshot with unreadable members: {error}");
             }
         };
         log::info!(

@@ -299,11 +299,11 @@ impl Snapshots {
 
     fn snapshot_checked(&mut self, id: Id, result: Result<(), SnapshotError>) {
         let is_newest = self.newest.as_ref().is_some_and(|about| about.id == id);
-        if let Err(error) = result {
-            if is_newest {
-                log::error!("{}. It is no longer sent to peers: this node replaces it", error.finding());
-                self.is_damaged = true;
-            }
+        if let Err(error) = result
+            && is_newest
+        {
+            log::error!("{}. It is no longer sent to peers: this node replaces it", error.finding());
+            self.is_damaged = true;
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::frames::{ForkFrame, MembershipFrame, NodeMetadata};
-use redisraft_model::bridge::backups::{BackupRequest, Report, View};
 use redisraft_model::bridge::Answer;
+use redisraft_model::bridge::backups::{BackupRequest, Report, View};
 use redisraft_model::status::backups::BackupMetadata;
-use std::sync::mpsc::{channel, TryRecvError};
+use std::sync::mpsc::{TryRecvError, channel};
 
 fn leader_with_backups() -> Driven {
     let mut leader = Driven::leader_of_three();
@@ -148,11 +148,9 @@ fn a_log_that_hangs_is_not_taken_for_the_disk_of_the_backups() {
     leader.pass(119);
     assert_eq!(leader.reported_of_backups().unwrap().failure, "");
     leader.pass(1);
-    assert!(leader
-        .reported_of_backups()
-        .unwrap()
-        .failure
-        .starts_with("the disk of the log has not answered"));
+    assert!(
+        leader.reported_of_backups().unwrap().failure.starts_with("the disk of the log has not answered")
+    );
     leader.world.reads_slowly = false;
     leader.pass(2);
     assert_eq!(leader.reported_of_backups().unwrap().failure, "");

@@ -172,10 +172,12 @@ fn a_removed_node_is_sent_its_removal_and_told_farewell_by_all() {
     remove(&mut leader, 77, 3);
     answer_round(&mut leader, &[2]);
     assert_eq!(leader.world.dialled, [2, 3], "it is to get the entry");
-    assert!(leader
-        .sent(3)
-        .iter()
-        .any(|message| matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty())));
+    assert!(
+        leader
+            .sent(3)
+            .iter()
+            .any(|message| matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty()))
+    );
     leader.persist();
     assert_eq!(answers(&mut leader), [], "on one disk of two");
     leader.acknowledge(2);

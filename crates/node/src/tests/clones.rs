@@ -1,7 +1,7 @@
 //! Tests of several processes with one id: clones, moves, and what tells them apart.
 
 use super::changing::{here, notices};
-use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};
+use super::{Driven, OWN, PaperWorld, effects, members, membership_entry};
 use crate::frames::{Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame};
 use bytes::Bytes;
 use redisraft_consensus::{Body, Message, NodeId, Position, Role};

@@ -1,7 +1,7 @@
 //! Tests of the feed, and of when a former leader's server keeps its dataset.
 
-use super::{effects, members, membership_entry, stream, Driven, Fed, OFFSET, REPLID};
-use crate::frames::{entry_meta, Frame};
+use super::{Driven, Fed, OFFSET, REPLID, effects, members, membership_entry, stream};
+use crate::frames::{Frame, entry_meta};
 use bytes::Bytes;
 use redisraft_consensus::{Body, Message, Position};
 use redisraft_model::bridge::{Answer, ToMain};

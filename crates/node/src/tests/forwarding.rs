@@ -4,8 +4,8 @@ use super::installing::serve;
 use super::snapshots::about;
 use super::*;
 use crate::frames::SnapshotFrame;
-use redisraft_model::bridge::receipts::WatchQuestion;
 use redisraft_model::bridge::Answer;
+use redisraft_model::bridge::receipts::WatchQuestion;
 use redisraft_model::effects::touched::name_of;
 use redisraft_model::records::receipts::Logged;
 

@@ -1,6 +1,6 @@
 //! Tests of the hand-over: the condition for each step, and the loss of leadership during each.
 
-use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
+use super::{Driven, Fed, OFFSET, REPLID, effects, stream};
 use redisraft_consensus::{Body, Input, NodeId, Position};
 use redisraft_model::bridge::{Answer, ToMain};
 use redisraft_model::cluster::address::Addresses;

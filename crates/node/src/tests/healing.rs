@@ -1,6 +1,6 @@
 //! Tests of the repair of damaged log entries.
 
-use super::{effects, members, membership_entry, Driven, Entry, PaperWorld};
+use super::{Driven, Entry, PaperWorld, effects, members, membership_entry};
 use crate::frames::{EntryFrame, Frame};
 use crate::limits::{HEAL_WINDOW_BYTES, HEAL_WINDOW_ENTRIES};
 use crate::peers::failure_detector::NO_ENTRY;

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::frames::{Presence, PresenceFrame};
-use redisraft_model::status::health::{Health, Problem, Reported};
 use redisraft_model::status::Connection;
+use redisraft_model::status::health::{Health, Problem, Reported};
 
 impl Driven {
     /// The vitals in the next presence for node 2, which answers all that it is sent.

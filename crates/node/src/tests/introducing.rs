@@ -1,7 +1,7 @@
 //! Tests of when a node sends its metadata, and to whom.
 
 use super::changing::{notice, notices};
-use super::{effects, members, membership_entry, Driven, PaperWorld, OWN};
+use super::{Driven, OWN, PaperWorld, effects, members, membership_entry};
 use crate::frames::{MembershipFrame, NodeMetadata};
 use redisraft_model::settings::Settings;
 

@@ -1,6 +1,6 @@
 //! Tests of when a leader releases its executed batches.
 
-use super::{effects, stream, Driven, OFFSET, REPLID};
+use super::{Driven, OFFSET, REPLID, effects, stream};
 use redisraft_consensus::Body;
 use redisraft_model::bridge::ToMain;
 use redisraft_model::effects::touched::name_of;

@@ -1,6 +1,6 @@
 //! Tests of when a lease is published to the main thread, and when it is withdrawn.
 
-use super::{settings, Driven, OFFSET};
+use super::{Driven, OFFSET, settings};
 use redisraft_consensus::Body;
 use redisraft_model::bridge::ToMain;
 use redisraft_model::settings::Settings;

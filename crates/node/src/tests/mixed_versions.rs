@@ -1,7 +1,7 @@
 //! Tests of the choice of a leader among servers of different versions.
 
-use super::changing::notice;
 use super::Driven;
+use super::changing::notice;
 use crate::frames::{MembershipFrame, NodeMetadata};
 use redisraft_consensus::NodeId;
 use redisraft_model::bridge::ToMain;

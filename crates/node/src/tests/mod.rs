@@ -39,11 +39,11 @@ mod standing_still;
 mod tapping;
 mod world;
 
-use crate::frames::{entry_meta, Encoded, Frame};
+use crate::frames::{Encoded, Frame, entry_meta};
 use crate::{Node, Start};
 use bytes::Bytes;
 use redisraft_consensus::{Body, Message, NodeId, Position};
-use redisraft_model::bridge::{Epoch, ToMain, FINAL_SEQUENCE};
+use redisraft_model::bridge::{Epoch, FINAL_SEQUENCE, ToMain};
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::{Member, Members};
 use redisraft_model::settings::Settings;

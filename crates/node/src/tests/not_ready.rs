@@ -1,7 +1,7 @@
 //! Tests of a leader whose server does not become ready.
 
 use super::standing_still::pass_until_told;
-use super::{stream, Driven};
+use super::{Driven, stream};
 use redisraft_consensus::{Body, NodeId, Role};
 use redisraft_model::bridge::{Answer, ToMain};
 

@@ -1,8 +1,8 @@
 //! Tests of a leader whose clients get no answers.
 
+use super::Driven;
 use super::changing::notice;
 use super::standing_still::pass_until_told;
-use super::Driven;
 use crate::frames::{Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame};
 use redisraft_model::bridge::ToMain;
 use redisraft_model::status::preflight::Ineligibility;

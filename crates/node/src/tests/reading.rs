@@ -1,6 +1,6 @@
 //! Tests of follower reads: when they enter the feed, and how a leader answers.
 
-use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
+use super::{Driven, Fed, OFFSET, REPLID, effects, stream};
 use crate::frames::{Frame, ReadFrame, ReadRequest};
 use bytes::Bytes;
 use redisraft_consensus::{Body, NodeId};

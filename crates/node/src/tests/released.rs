@@ -2,7 +2,7 @@
 //! decode, and must encode to the same bytes for such a peer.
 
 use super::Driven;
-use crate::frames::{kinds, Encoded, Frame};
+use crate::frames::{Encoded, Frame, kinds};
 use bytes::BytesMut;
 use redisraft_model::bridge::{AdminRequest, Answer, ToMain, ToNode};
 use redisraft_net::{FrameParser, OutFrame};

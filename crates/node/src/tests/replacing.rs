@@ -1,6 +1,6 @@
 //! Tests of an empty node that takes the place of a member with a log on disk.
 
-use super::{settings, Driven};
+use super::{Driven, settings};
 use crate::frames::{Frame, Presence, PresenceFrame};
 use bytes::Bytes;
 use redisraft_consensus::Position;

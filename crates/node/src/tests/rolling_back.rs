@@ -1,6 +1,6 @@
 //! Tests of a deposed leader that rolls single keys back, and of the leader that it asks. `following.rs` has the reload.
 
-use super::{effects, stream, Driven, Fed, OFFSET, REPLID};
+use super::{Driven, Fed, OFFSET, REPLID, effects, stream};
 use crate::frames::{ComparisonFrame, Frame, ReadFrame, RollbackFrame};
 use redisraft_consensus::{Body, Position};
 use redisraft_model::bridge::{ToMain, ToNode};

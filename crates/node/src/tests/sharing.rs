@@ -1,13 +1,13 @@
 //! Tests of the shared configuration, and of the choice of a leader among nodes that differ.
 
 use super::world::PaperWorld;
-use super::{effects, members, membership_entry, settings, Driven};
+use super::{Driven, effects, members, membership_entry, settings};
 use crate::frames::{EditOutcome, Frame, Made, SharingFrame};
 use redisraft_consensus::{Body, NodeId};
 use redisraft_model::bridge::{AdminRequest, Answer, ToMain, ToNode};
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::profile::Profile;
-use redisraft_model::shared_config::{Change, Edit, EditId, FromServer, Scope, ToServer, SWITCH};
+use redisraft_model::shared_config::{Change, Edit, EditId, FromServer, SWITCH, Scope, ToServer};
 use redisraft_storage::log::{Entry, Kind};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Tests of a stalled disk or main thread.
 
-use super::{stream, Driven, Fed, OFFSET, REPLID};
+use super::{Driven, Fed, OFFSET, REPLID, stream};
 use crate::frames::Encoded;
 use redisraft_consensus::{Body, NodeId, Role};
 use redisraft_model::bridge::ToMain;

@@ -3,12 +3,12 @@
 use super::*;
 use crate::frames::{Frame, MembershipFrame, NodeMetadata};
 use crate::timeline::taps::DEMAND_US;
-use redisraft_model::bridge::changes::{Call, ChangesOutcome};
 use redisraft_model::bridge::ToNode;
+use redisraft_model::bridge::changes::{Call, ChangesOutcome};
 use redisraft_model::records::notifications::{Classes, Demand};
 use redisraft_model::records::receipts::{Logged, Receipt, Writer};
 use redisraft_model::shared_config::{Change, FromServer};
-use redisraft_model::tap::{name_of, Heard, Interest, Listens, Question, SecretUpdate, TapResponse};
+use redisraft_model::tap::{Heard, Interest, Listens, Question, SecretUpdate, TapResponse, name_of};
 use redisraft_net::BatchName;
 
 fn from(next: u64) -> Question {

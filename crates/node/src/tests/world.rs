@@ -1,15 +1,15 @@
 //! The `World` of the unit tests, which records everything that the node does.
 
-use crate::frames::{kinds, Encoded};
+use crate::frames::{Encoded, kinds};
 use crate::report::{LogReport, PeerReport};
-use crate::rotation::tests::Disk;
 use crate::rotation::Keyring;
+use crate::rotation::tests::Disk;
 use crate::{Damage, World};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::server::version::Server;
-use redisraft_net::{Caller, Incarnation, FIRST_VERSION, NO_INCARNATION, PROTOCOL_VERSION};
+use redisraft_net::{Caller, FIRST_VERSION, Incarnation, NO_INCARNATION, PROTOCOL_VERSION};
 use redisraft_storage::log::{CorruptEntry, Entry, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 use std::cell::{Cell, RefCell};
@@ -205,11 +205,7 @@ impl World for PaperWorld {
     }
 
     fn peer_version(&self, peer: NodeId) -> u32 {
-        if self.former.contains(&peer) {
-            FIRST_VERSION
-        } else {
-            PROTOCOL_VERSION
-        }
+        if self.former.contains(&peer) { FIRST_VERSION } else { PROTOCOL_VERSION }
     }
 
     fn knows_forks(&self, peer: NodeId) -> bool {

@@ -26,11 +26,7 @@ impl ReceiptReader {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        if self.is_behind {
-            0
-        } else {
-            u64::MAX
-        }
+        if self.is_behind { 0 } else { u64::MAX }
     }
 
     pub(super) fn turn<W: World>(

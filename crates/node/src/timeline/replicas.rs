@@ -110,7 +110,7 @@ fn pings(length: usize) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use redisraft_resp::{parse_command, Limits};
+    use redisraft_resp::{Limits, parse_command};
 
     #[test]
     fn pings_fill_any_length() {

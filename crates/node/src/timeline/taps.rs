@@ -13,7 +13,7 @@ use redisraft_model::bridge::changes::Call;
 use redisraft_model::effects::touched::is_message;
 use redisraft_model::records::implicit_deletions;
 use redisraft_model::records::notifications::{Classes, Demand};
-use redisraft_model::records::receipts::{effects_length, Logged, Scanner};
+use redisraft_model::records::receipts::{Logged, Scanner, effects_length};
 use redisraft_model::shared_config::{Change, State};
 use redisraft_model::status::Status;
 use redisraft_model::tap::{self, Heard, Outline, Question, SecretUpdate, TapResponse};

@@ -37,11 +37,7 @@ impl Watches {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        if self.is_behind {
-            0
-        } else {
-            u64::MAX
-        }
+        if self.is_behind { 0 } else { u64::MAX }
     }
 
     /// `logged` is the leadership, and the offset of its stream up to which all effects are in the log.

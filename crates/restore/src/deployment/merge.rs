@@ -3,12 +3,12 @@
 
 use crate::past::PastServer;
 use crate::past_dump::{Observer, Progress};
-use crate::records::{shown, Record};
+use crate::records::{Record, shown};
 use redisraft_frontend::keyspace::dump::is_time_series;
 use redisraft_frontend::keyspace::{Cursor, Scan};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{self, Map, Slots};
-use redisraft_resp::{key_slot, Reply};
+use redisraft_resp::{Reply, key_slot};
 use std::collections::BTreeMap;
 
 /// A limit on the size of an argument that exceeds the dump of any value that fits into memory.
@@ -139,7 +139,7 @@ pub fn copy_functions(
                 return Err(format!(
                     "the library '{name}' has other code in group {source} than in group {target}: add FORCE to keep \
                      that of {target}"
-                ))
+                ));
             }
         }
     }

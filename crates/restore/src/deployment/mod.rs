@@ -21,12 +21,12 @@ pub use search::find_point;
 
 use crate::files::{Scratch, SpoolFile};
 use crate::job::Restorer;
-use crate::new_cluster::{write_backups, Request, Wanted};
-use crate::past::{PastServer, Running, PAST_FILE};
+use crate::new_cluster::{Request, Wanted, write_backups};
+use crate::past::{PAST_FILE, PastServer, Running};
 use crate::past_dump::{self, Observer, PastDump, Progress};
 use redisraft_backup::{Catalog, Folder};
-use redisraft_frontend::slots::{check_name, Group, Map, Owners, Slots, COUNT, UNFORMED};
-use redisraft_model::records::restore_point::{Part, PointName, RestorePoint, LEFT_OUT};
+use redisraft_frontend::slots::{COUNT, Group, Map, Owners, Slots, UNFORMED, check_name};
+use redisraft_model::records::restore_point::{LEFT_OUT, Part, PointName, RestorePoint};
 use redisraft_model::shared_config::State;
 use search::Backups;
 use sources::Sources;
@@ -244,7 +244,7 @@ fn detached(map: &Map, point: PointName) -> Map {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft_frontend::slots::{sample, Arrival};
+    use redisraft_frontend::slots::{Arrival, sample};
 
     #[test]
     fn detached_map_is_suspended_and_names_no_other_group_to_call() {

@@ -2,7 +2,7 @@
 
 use super::later_writes;
 use crate::job::Restorer;
-use redisraft_backup::{utc, Catalog, Folder};
+use redisraft_backup::{Catalog, Folder, utc};
 use redisraft_model::records::restore_point::{Part, PointName, RestorePoint};
 use std::collections::BTreeMap;
 use std::fs;

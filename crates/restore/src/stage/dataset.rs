@@ -1,14 +1,14 @@
 //! The reads and writes of a restore at the leader, on top of [`LocalRedis`].
 
-use super::{seal, Written, SEAL_KEY};
-use crate::ownership::{map_in, MAP_DATABASE};
+use super::{SEAL_KEY, Written, seal};
+use crate::ownership::{MAP_DATABASE, map_in};
 use crate::plan::LeaderInfo;
 use crate::receipt::Receipt;
 use redisraft_config::removed_commands::Feature;
 use redisraft_frontend::keyspace::{LocalRedis, Maxmemory, Page, Scan};
 use redisraft_frontend::slots::{self, Map};
 use redisraft_model::status::Status;
-use redisraft_resp::{info_field, Reply};
+use redisraft_resp::{Reply, info_field};
 use std::sync::Arc;
 
 /// The reply of `DUMP`, and when the key expires.

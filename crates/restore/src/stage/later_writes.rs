@@ -4,13 +4,13 @@
 //! writes through keyspace events. Some writes cause no event, such as `XACK` and those of many modules, so the leader
 //! also compares the values.
 
-use super::{put, Dataset, Surplus, Value};
+use super::{Dataset, Surplus, Value, put};
 use crate::key_set::KeySet;
 use crate::plan::{MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use crate::records::Record;
 use crate::step::MALFORMED;
-use redisraft_frontend::keyspace::dump::{fingerprint, hash, registers};
 use redisraft_frontend::keyspace::Cursor;
+use redisraft_frontend::keyspace::dump::{fingerprint, hash, registers};
 use redisraft_frontend::replay::modules::MODULE_TYPE;
 use std::collections::BTreeMap;
 

@@ -10,12 +10,12 @@ mod watch;
 pub use dataset::{Dataset, Value};
 pub use watch::{Watch, Written};
 
-use crate::ownership::{self, is_in, Moved, MAP_DATABASE, ONLY_FIRST_DATABASE};
-use crate::plan::{LeaderInfo, DELETE_BYTES, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
+use crate::ownership::{self, MAP_DATABASE, Moved, ONLY_FIRST_DATABASE, is_in};
+use crate::plan::{DELETE_BYTES, LeaderInfo, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use crate::receipt::Receipt;
 use crate::records::{Record, SHOWN_BYTES};
 use crate::retries::remember;
-use crate::step::{Scope, Step, MALFORMED};
+use crate::step::{MALFORMED, Scope, Step};
 use later_writes::LaterWrites;
 use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_same};
 use redisraft_frontend::keyspace::{Cursor, EvictionGuard};

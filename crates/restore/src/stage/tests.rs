@@ -2,7 +2,7 @@
 
 use super::*;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
-use redisraft_frontend::slots::{Fence, Map, Slots, KEY};
+use redisraft_frontend::slots::{Fence, KEY, Map, Slots};
 use redisraft_model::status::Status;
 use redisraft_resp::Reply;
 use redisraft_text::{glob, number};
@@ -61,10 +61,10 @@ impl LocalRedis for Model {
     fn write(&mut self, database: u32, _: Maxmemory, words: &[&[u8]]) -> Result<(), String> {
         match *words {
             [b"RESTORE", _, _, value, ..] | [b"FUNCTION", _, value, _] if value == dump("bad") => {
-                return Err("ERR Bad data format".into())
+                return Err("ERR Bad data format".into());
             }
             [b"RESTORE", key, _, _, b"ABSTTL"] if self.keys.contains_key(&(database, key.to_vec())) => {
-                return Err("BUSYKEY".into())
+                return Err("BUSYKEY".into());
             }
             [b"RESTORE", key, expiry, value, ..] => {
                 self.keys.insert((database, key.to_vec()), (value.to_vec(), number(expiry).unwrap()));

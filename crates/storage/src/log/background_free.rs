@@ -32,7 +32,7 @@ pub fn freed_in_background(payload: Bytes) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::mpsc::{channel, Sender};
+    use std::sync::mpsc::{Sender, channel};
     use std::thread::ThreadId;
 
     struct Watched(Vec<u8>, Sender<ThreadId>);

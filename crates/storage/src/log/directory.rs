@@ -22,14 +22,14 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use nix::unistd::{access, AccessFlags};
+use nix::unistd::{AccessFlags, access};
 
-use super::disk::{parent_of, Disk, Guard};
+use super::disk::{Disk, Guard, parent_of};
 use super::error::LogError;
 use super::format::meta::META_NAME;
 use super::format::rotation::ROTATION_NAME;
-use super::format::segment::{parse_file_name, FileName};
-use super::recovery::{lock, LOCK_NAME};
+use super::format::segment::{FileName, parse_file_name};
+use super::recovery::{LOCK_NAME, lock};
 
 /// The name under which `raftlog-tool recover` keeps the finished directories of all members.
 pub const RECOVERED: &str = "recovered";

@@ -27,7 +27,10 @@ impl fmt::Display for CorruptEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let CorruptEntry { index, term, file, offset, expected, found, .. } = self;
         let file = file.display();
-        write!(f, "{file} at offset {offset} (entry {index} of term {term}): damaged: expected {expected}, found {found}")
+        write!(
+            f,
+            "{file} at offset {offset} (entry {index} of term {term}): damaged: expected {expected}, found {found}"
+        )
     }
 }
 

@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::SharedNotify;
 use super::error::LogError;
 use super::locations::Location;
 use super::read_files::{ReadFiles, ReadOutcome};
 use super::writing::active::SegmentView;
-use super::SharedNotify;
 
 /// Entries that are read, or were read and wait to be taken.
 const READS_AT_ONCE: usize = 2;

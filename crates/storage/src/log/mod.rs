@@ -55,10 +55,10 @@ pub use disk::{bad_blocks as medium, memory};
 pub use entry::{Entry, Kind};
 /// The former name of [`CorruptEntry`].
 pub use error::CorruptEntry as Hole;
-pub use error::{shell_word, CorruptEntry, LogError};
+pub use error::{CorruptEntry, LogError, shell_word};
+pub use format::rotation::Secrets;
 #[doc(hidden)] // for the fuzz target `meta`
 pub use format::rotation::read as read_secrets;
-pub use format::rotation::Secrets;
 pub use format::{index_file, meta, record, segment};
 pub use inline_writer::InlineWriter;
 pub use reading::identify::Rewrite;
@@ -66,7 +66,7 @@ pub use reading::lost::Lost;
 pub use reading::reader::{ReadRecord, Reader, ScanEnd, SegmentEnd, Torn, Visitor};
 pub use reading::sequence::Sequence;
 pub use reading::{scan, window};
-pub use recovery::{Recovery, LOCK_NAME};
+pub use recovery::{LOCK_NAME, Recovery};
 pub use replace::replace;
 pub use stats::Stats;
 pub use store::Log;
@@ -103,11 +103,7 @@ impl Default for Options {
 
 impl Options {
     fn write_mode(&self) -> disk::Mode {
-        if self.direct_io {
-            disk::Mode::Direct
-        } else {
-            disk::Mode::Write
-        }
+        if self.direct_io { disk::Mode::Direct } else { disk::Mode::Write }
     }
 }
 

@@ -16,7 +16,7 @@ use super::limits::LONG_PAYLOAD_BYTES;
 use super::reading::window::WINDOW_BYTES;
 use super::store::Log;
 use super::table::Indexed;
-use super::{lock, SharedNotify};
+use super::{SharedNotify, lock};
 
 /// The most bytes of an extent with several entries.
 const EXTENT_BYTES: u64 = 1 << 20;

@@ -10,7 +10,7 @@ use super::background_free::freed_in_background;
 use super::disk::bad_blocks::is_unreadable;
 use super::disk::{Disk, FileHandle, Mode};
 use super::error::LogError;
-use super::format::record::{Entry, Place, RecordHeader, RecordType, HEADER_BYTES};
+use super::format::record::{Entry, HEADER_BYTES, Place, RecordHeader, RecordType};
 use super::locations::Location;
 use super::writing::active::SegmentView;
 

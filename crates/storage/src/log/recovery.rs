@@ -25,19 +25,19 @@
 use std::fmt;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use super::directory::finish_moving_out;
 use super::disk::bad_blocks;
-use super::disk::{parent_of, Disk, FileHandle, Guard, Mode};
+use super::disk::{Disk, FileHandle, Guard, Mode, parent_of};
 use super::error::{CorruptEntry, LogError};
 use super::format::index_file::{self, FrameBuilder, IndexEntry};
-use super::format::meta::{self, Meta, META_NAME};
+use super::format::meta::{self, META_NAME, Meta};
 use super::format::record::RecordType;
 use super::format::segment::*;
-use super::limits::{LOG_SEGMENTS_AHEAD, LOG_SEGMENT_MIN_BYTES};
+use super::limits::{LOG_SEGMENT_MIN_BYTES, LOG_SEGMENTS_AHEAD};
 use super::locations::Location;
 use super::reading::identify::Rewrite;
 use super::reading::lost::Lost;
@@ -47,7 +47,7 @@ use super::reading::window::Window;
 use super::sync_on_open::sync_on_open;
 use super::table::Table;
 use super::writing::active::{Active, SegmentView};
-use super::writing::prepare::{planned_bytes, Maker, Prepared};
+use super::writing::prepare::{Maker, Prepared, planned_bytes};
 use super::writing::unrepaired::Unrepaired;
 use super::writing::writer::WriterStart;
 

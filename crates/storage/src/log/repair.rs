@@ -13,7 +13,7 @@ use super::format::record::{Entry, HEADER_BYTES};
 use super::format::segment::index_path;
 use super::locations::Location;
 use super::lock;
-use super::reading::identify::{examine, Examined, Piece, Rewrite};
+use super::reading::identify::{Examined, Piece, Rewrite, examine};
 use super::reading::window::Window;
 use super::store::Log;
 use super::writing::active::SegmentView;

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
+use super::HardState;
 use super::disk::bad_blocks;
 use super::disk::{Disk, Mode};
 use super::error::LogError;
@@ -10,8 +11,7 @@ use super::format::meta::{self, META_NAME};
 use super::format::segment::*;
 use super::limits::LOG_SEGMENT_MIN_BYTES;
 use super::recovery::lock;
-use super::writing::prepare::{planned_bytes, Maker};
-use super::HardState;
+use super::writing::prepare::{Maker, planned_bytes};
 
 /// Replaces the log in `directory` with an empty one that starts after the entry `base` (index, term). The log must not
 /// be open.

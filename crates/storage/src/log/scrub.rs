@@ -11,18 +11,18 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use super::SharedNotify;
 use super::disk::{Disk, Mode};
 use super::error::LogError;
 use super::format::index_file;
 use super::format::meta;
 use super::format::record::RecordType;
-use super::format::segment::{index_path, segment_path, HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES};
+use super::format::segment::{HeaderState, SEGMENT_HEADER_BYTES, SegmentHeader, index_path, segment_path};
 use super::reading::identify::{Chain, Evidence, Piece, Rewrite};
 use super::reading::scan::Step;
 use super::reading::window::Window;
 use super::writing::queue::Shared;
 use super::writing::unrepaired::{Mend, Unrepaired};
-use super::SharedNotify;
 
 /// Bytes that are read between two checks of the rate limit.
 const STEP_BYTES: u64 = 256 << 10;

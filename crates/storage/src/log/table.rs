@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::RecordInfo;
 use super::entry::Entry;
 use super::locations::{Location, Locations};
 use super::spans::{Span, Spans};
 use super::writing::queue::Placement;
-use super::RecordInfo;
 use crate::limits::MAX_ENTRY_BYTES;
 
 /// The cached entries of one request.

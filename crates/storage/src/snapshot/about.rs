@@ -111,7 +111,7 @@ impl About {
             id,
             cluster_id: cluster_id.to_string(),
             members: Bytes::copy_from_slice(members),
-            used_ids: ids.chunks_exact(8).map(LittleEndian::read_u64).collect(),
+            used_ids: ids.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect(),
         })
     }
 
@@ -177,11 +177,7 @@ pub(super) fn parse_name(name: &str) -> Name {
     } else {
         return Name::Other;
     };
-    if found.1 == name {
-        found.0
-    } else {
-        Name::Other
-    }
+    if found.1 == name { found.0 } else { Name::Other }
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// What to do about a damaged file that the node cannot do without.
-const ADVICE: &str =
-    "; restore the file, or remove the node from its cluster, move its log directory away, and let it join anew";
+const ADVICE: &str = "; restore the file, or remove the node from its cluster, move its log directory away, and let it join anew";
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {

@@ -4,7 +4,7 @@
 //! A server stops reading at the end of a dump, and ignores the bytes after it. `redis-cli --rdb -` leaves the mark of
 //! the transfer there. So if a file does not end with its checksum, the end of the dump is searched for.
 
-use super::dump::{packing, END, MAGICS, MAGIC_AND_VERSION, VALKEY_STREAM};
+use super::dump::{END, MAGIC_AND_VERSION, MAGICS, VALKEY_STREAM, packing};
 use super::error::SnapshotError;
 use super::label::{Label, MAX_BYTES};
 use crate::log::disk::FileHandle;

@@ -6,7 +6,7 @@
 //! The shared users and settings stand first instead. A client could end a dump with a value that looks like a field.
 
 use super::about::Id;
-use super::dump::{field, DumpCheck, END, FIELD, MAGIC_AND_VERSION};
+use super::dump::{DumpCheck, END, FIELD, MAGIC_AND_VERSION, field};
 use super::error::SnapshotError;
 use super::store::each_piece;
 use crate::limits::MAX_SHARED_BYTES;

@@ -31,11 +31,11 @@ mod store;
 mod survey;
 
 pub use crate::log::disk::removal::{Removal, STEP_PAUSE};
-pub use about::{About, Id, ABOUT_MAX_BYTES};
-pub use dump::{plain_compression, DumpHead, VALKEY_STREAM};
+pub use about::{ABOUT_MAX_BYTES, About, Id};
+pub use dump::{DumpHead, VALKEY_STREAM, plain_compression};
 pub use error::SnapshotError;
 pub use given::{GivenDump, Unusable};
 pub use job::{Done, Draft, Job, WaitingReads};
-pub use label::{config_field, copy_labelled, copy_with_config, split_config, Label};
+pub use label::{Label, config_field, copy_labelled, copy_with_config, split_config};
 pub use store::{Opened, Store};
-pub use survey::{survey, Depth};
+pub use survey::{Depth, survey};

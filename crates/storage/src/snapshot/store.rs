@@ -10,14 +10,14 @@
 //! or if the log holds all entries. Otherwise the start is refused. So it is when the log begins after an entry that no
 //! snapshot reaches; `raftlog-tool verify --deep` says the same.
 
-use super::about::{about_name, parse_name, rdb_name, About, Id, Name, DAMAGED};
+use super::about::{About, DAMAGED, Id, Name, about_name, parse_name, rdb_name};
 use super::dump::DumpCheck;
 use super::error::SnapshotError;
 use super::job::{Done, Draft, Job, WaitingReads};
 use super::parts::Parts;
 use super::readers::Readers;
 use super::receive::{Receiving, SYNC_BYTES};
-use super::survey::{names, positions, read_pair, Depth};
+use super::survey::{Depth, names, positions, read_pair};
 use crate::log::disk::removal::Removal;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use bytes::Bytes;
@@ -279,10 +279,10 @@ impl Store {
 
     /// Removes a file if it exists, as cleanup after an error.
     fn forget(&mut self, file: &Path) {
-        if self.disk.exists(file) {
-            if let Err(error) = self.removal.unlink(self.disk.as_ref(), file) {
-                log::warn!("cannot remove {}: {error}", file.display());
-            }
+        if self.disk.exists(file)
+            && let Err(error) = self.removal.unlink(self.disk.as_ref(), file)
+        {
+            log::warn!("cannot remove {}: {error}", file.display());
         }
     }
 

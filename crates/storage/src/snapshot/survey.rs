@@ -1,6 +1,6 @@
 //! Checks the snapshots of a directory without changing anything, for a start and for `raftlog-tool`.
 
-use super::about::{about_name, parse_name, About, Id, Name, ABOUT_MAX_BYTES};
+use super::about::{ABOUT_MAX_BYTES, About, Id, Name, about_name, parse_name};
 use super::error::SnapshotError;
 use super::store::each_piece;
 use crate::log::disk::{Disk, FileHandle, Mode};

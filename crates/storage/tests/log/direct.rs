@@ -1,7 +1,7 @@
 //! Direct I/O: a reader that uses the page cache sees every byte as soon as it is acknowledged.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::support::*;
 use cluster::require;

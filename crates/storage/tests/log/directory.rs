@@ -6,12 +6,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::support::mount::{can_mount, Mount};
+use crate::support::mount::{Mount, can_mount};
 use crate::support::*;
 use cluster::require;
+use redisraft_storage::log::Log;
 use redisraft_storage::log::directory::Directory;
 use redisraft_storage::log::disk::SystemDisk;
-use redisraft_storage::log::Log;
 
 const FOREIGN_FILES: [&str; 2] = ["lost+found/#12", "notes"];
 

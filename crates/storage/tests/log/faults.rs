@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::mount::{can_mount, Mount};
+use crate::support::mount::{Mount, can_mount};
 use crate::support::power::{PowerDisk, Random};
-use crate::support::promise::{run, Promise, Threads};
+use crate::support::promise::{Promise, Threads, run};
 use crate::support::*;
 use cluster::require;
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};

@@ -3,7 +3,7 @@
 use crate::support::window;
 use proptest::prelude::*;
 use redisraft_storage::log::index_file::{self, Comparison, Frame, FrameBuilder, IndexEntry};
-use redisraft_storage::log::meta::{self, Meta, META_BYTES};
+use redisraft_storage::log::meta::{self, META_BYTES, Meta};
 use redisraft_storage::log::record::*;
 use redisraft_storage::log::scan::{Behind, Scanner, Step};
 use redisraft_storage::log::segment::*;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::mount::{can_mount, Mount};
+use crate::support::mount::{Mount, can_mount};
 use crate::support::power::{PowerDisk, Random};
 use crate::support::*;
 use cluster::require;

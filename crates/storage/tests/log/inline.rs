@@ -53,8 +53,8 @@ fn story(directory: &Path) -> Vec<&'static str> {
     let (log, _, recovery) = Log::open_inline(disk, directory, options()).expect("open");
     assert_eq!(recovery.torn, None);
     assert_eq!(contents(&log), before);
-    let calls = std::mem::take(&mut *calls.lock().expect("calls"));
-    calls
+
+    std::mem::take(&mut *calls.lock().expect("calls"))
 }
 
 #[test]

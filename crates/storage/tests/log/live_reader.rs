@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::mpsc::{channel, Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -72,7 +72,7 @@ fn verify(disk: Arc<dyn Disk>, directory: &Path) -> Result<(), String> {
         match reader.scan_past_damage(&mut |_| ControlFlow::Continue(())) {
             Ok(end) if end.lost.is_empty() && end.rewrites.is_empty() => return Ok(()),
             Ok(end) => {
-                return Err(format!("{} lost entries, {} repairs", end.lost.len(), end.rewrites.len()))
+                return Err(format!("{} lost entries, {} repairs", end.lost.len(), end.rewrites.len()));
             }
             Err(error) => {
                 let newer = Reader::open_on(disk.clone(), directory).map_err(text)?;

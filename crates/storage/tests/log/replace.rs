@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use crate::support::power::{PowerDisk, Random};
-use crate::support::{contents, crash_image, fast_directory, Harness, HookedDisk, SEGMENT_BYTES};
+use crate::support::{Harness, HookedDisk, SEGMENT_BYTES, contents, crash_image, fast_directory};
 use redisraft_storage::log::disk::{Disk, SystemDisk};
-use redisraft_storage::log::{replace, HardState};
+use redisraft_storage::log::{HardState, replace};
 
 const BASE: (u64, u64) = (900, 4);
 

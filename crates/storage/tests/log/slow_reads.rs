@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redisraft_storage::log::{Entry, WriteRequest};
 
-use crate::support::{entry, fast_directory, Harness, HookedDisk};
+use crate::support::{Harness, HookedDisk, entry, fast_directory};
 
 const ENTRY_BYTES: usize = 700;
 /// They fill about 20 segments.

@@ -2,7 +2,7 @@
 
 use crate::support::power::{PowerDisk, Random};
 use crate::support::snapshots::*;
-use crate::support::{fast_directory, HookedDisk};
+use crate::support::{HookedDisk, fast_directory};
 use bytes::Bytes;
 use redisraft_storage::log::disk::{Disk, SystemDisk};
 use redisraft_storage::snapshot::{Done, Id, Job, SnapshotError, Store, WaitingReads};
@@ -69,11 +69,7 @@ fn a_file_of_another_disk_is_copied() {
     let first = Mutex::new(true);
     let disk = HookedDisk::new(Box::new(move |_, name| {
         let crosses = name == "rename" && std::mem::take(&mut *first.lock().expect("first"));
-        if crosses {
-            Err(io::ErrorKind::CrossesDevices.into())
-        } else {
-            Ok(())
-        }
+        if crosses { Err(io::ErrorKind::CrossesDevices.into()) } else { Ok(()) }
     }));
     let (mut store, _) = open_on(disk, directory.path()).expect("open");
     keep_from(&mut store, directory.path(), 5).expect("keep");
@@ -121,11 +117,7 @@ fn with_each_call_failing(work: impl Fn(&mut Store, &Path) -> Result<(), Snapsho
         let directory = fast_directory();
         keep_from(&mut open(directory.path()).0, directory.path(), 5).expect("keep");
         let disk = HookedDisk::new(Box::new(move |call, _| {
-            if call == n {
-                Err(io::ErrorKind::StorageFull.into())
-            } else {
-                Ok(())
-            }
+            if call == n { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         }));
         let Ok((mut store, _)) = open_on(disk.clone(), directory.path()) else { continue };
         let begun = disk.calls();
@@ -467,7 +459,7 @@ fn a_damaged_pair_is_replaced_by_one_of_the_same_entry() {
 
 #[test]
 fn a_survey_changes_nothing_and_says_what_a_start_would_find() {
-    use redisraft_storage::snapshot::{survey, Depth};
+    use redisraft_storage::snapshot::{Depth, survey};
     let directory = fast_directory();
     keep_from(&mut open(directory.path()).0, directory.path(), 9).expect("keep");
     std::fs::write(directory.path().join("snapshot-12-3.rdb.tmp"), b"REDIS").expect("write");

@@ -6,13 +6,13 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::mount::{can_mount, keep_mounts_private, Mount};
+use crate::support::mount::{Mount, can_mount, keep_mounts_private};
 use crate::support::power::{PowerDisk, Random};
-use crate::support::promise::{append, Act, Promise, Story, Threads};
+use crate::support::promise::{Act, Promise, Story, Threads, append};
 use crate::support::*;
 use cluster::require;
-use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
 use redisraft_storage::log::WriteRequest;
+use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
 
 /// A segment of this length gets its zeros in two chunks.
 const LONG_SEGMENT_BYTES: u64 = 512 << 10;

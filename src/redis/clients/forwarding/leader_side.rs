@@ -1,18 +1,18 @@
 //! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`net/forwarding/proof.rs`), and its own commands
 //! (`frontend/forwarding/sender/script_cache.rs`, `frontend/forwarding/sender/recovery.rs`).
 
-use crate::redis::clients::{blocking, Serving};
+use crate::redis::clients::{Serving, blocking};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
 use redisraft_frontend::forwarding::{Nodes, Service};
-use redisraft_frontend::scripts::{hides_writes, HIDES_WRITES};
+use redisraft_frontend::scripts::{HIDES_WRITES, hides_writes};
 use redisraft_frontend::slots::rules::Breach;
 use redisraft_introspection::health;
 use redisraft_model::replies::tree::Tree;
-use redisraft_net::{challenge, proven_secret, BatchName, ForwardedSession, DECLINED, ONLY_FOR_NODES};
+use redisraft_net::{BatchName, DECLINED, ForwardedSession, ONLY_FOR_NODES, challenge, proven_secret};
 use std::ffi::CStr;
 
 /// The rights of [`ForwardedSession::publisher`]. The forwarding node has checked those of its client.

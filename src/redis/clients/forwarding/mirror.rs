@@ -5,7 +5,7 @@ use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, Ctx, How};
 use crate::redis::sys::callbacks::filter::Filtered;
-use redisraft_frontend::forwarding::{hash_of, Hash, Use};
+use redisraft_frontend::forwarding::{Hash, Use, hash_of};
 use redisraft_resp::Reply;
 use std::cell::{Cell, RefCell};
 

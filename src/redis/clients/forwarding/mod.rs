@@ -5,9 +5,9 @@ pub mod mirror;
 mod server;
 pub mod unblock;
 
-pub use server::{host, publish, route, Real};
+pub use server::{Real, host, publish, route};
 
-use crate::redis::clients::{description, Serving};
+use crate::redis::clients::{Serving, description};
 
 /// To be called at the end of a turn, when no command of a forwarding node is running.
 pub fn end_commands(state: &'static Serving) {

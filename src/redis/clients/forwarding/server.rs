@@ -1,18 +1,18 @@
 //! The real server, as `frontend/forwarding/` asks it and acts on it.
 
 use crate::redis::acl;
-use crate::redis::clients::{description, keys, listeners, registry, tracking, Serving};
+use crate::redis::clients::{Serving, description, keys, listeners, registry, tracking};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{self, client_list, timers, CallReply, Ctx, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str, client_list, timers};
 use crate::redis::sys::internals::placeholder::{self, Placeholder};
 use crate::redis::sys::internals::{self, client_flags, marks, sender, symbols};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
 use redisraft_frontend::command_table::Known;
-use redisraft_frontend::dispatch::timeouts::Timeout;
 use redisraft_frontend::dispatch::Admits;
+use redisraft_frontend::dispatch::timeouts::Timeout;
 use redisraft_frontend::forwarding::{Call, Description, Effect, Fact, Handles, Host, OutputCopies, Route};
 use redisraft_frontend::gate::Gate;
 use redisraft_model::bridge::pairing::SharedPairing;

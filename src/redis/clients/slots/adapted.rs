@@ -23,7 +23,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
             Some(reply) if !reply.is_error() => reply.to_reply(),
             failure => {
                 return ctx
-                    .reply_result(failure.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error())))
+                    .reply_result(failure.ok_or_else(|| format!("ERR {}", std::io::Error::last_os_error())));
             }
         };
         match &reply {

@@ -1,15 +1,15 @@
 //! Reads and writes the key of the map, and ends what a new map allows no longer.
 
 use super::hiding;
-use crate::redis::clients::{blocking, listeners, Serving};
-use crate::redis::sys::api::{self, client_list, timers, Ctx, How};
+use crate::redis::clients::{Serving, blocking, listeners};
+use crate::redis::sys::api::{self, Ctx, How, client_list, timers};
 use crate::redis::sys::internals::symbols;
 use crate::redis::sys::output;
 use redisraft_frontend::replay::modules::MAX_WAIT_US;
 use redisraft_frontend::slots::check::Layout;
-use redisraft_frontend::slots::rules::{sparing_policy, POLICY};
+use redisraft_frontend::slots::rules::{POLICY, sparing_policy};
 use redisraft_frontend::slots::span::Span;
-use redisraft_frontend::slots::{Map, Slots, DATABASE, KEY};
+use redisraft_frontend::slots::{DATABASE, KEY, Map, Slots};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use crate::redis::clients::Serving;
 use crate::redis::sys::api::{Ctx, OwnedStr};
 use crate::redis::sys::internals::marks;
 use crate::redis::sys::internals::notifications::{self, Notification};
-use redisraft_frontend::slots::{Hidden, Map, Slots, DATABASE, KEY};
+use redisraft_frontend::slots::{DATABASE, Hidden, KEY, Map, Slots};
 use redisraft_node::replication::moves;
 use std::cell::{Cell, RefCell};
 

@@ -4,7 +4,7 @@
 //! The server's own timeout is not used for these: a client that times out in the turn in which it is also unblocked
 //! would be unblocked twice.
 
-use super::{lock, Ctx, Done, Locked, Str, ERR, OK};
+use super::{Ctx, Done, ERR, Locked, OK, Str, lock};
 use redis_module::raw::{RedisModuleBlockedClient, RedisModuleCtx, RedisModuleString};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell, RefMut};
@@ -180,11 +180,7 @@ pub fn on_keys<W: WaitsForKeys + 'static>(ctx: &Ctx, keys: &[&Str], timeout_ms: 
     /// The server calls this for a client that `on_keys` has blocked with a `W`.
     unsafe extern "C" fn ready<W: WaitsForKeys>(ctx: *mut RedisModuleCtx, _: Argv, _: c_int) -> c_int {
         let key = Str::at(api!(RedisModule_GetBlockedClientReadyKey)(ctx));
-        if of::<W>(ctx).ready(Ctx::enter(ctx), key) {
-            OK
-        } else {
-            ERR
-        }
+        if of::<W>(ctx).ready(Ctx::enter(ctx), key) { OK } else { ERR }
     }
     /// # Safety
     /// The server calls this for a client that `on_keys` has blocked with a `W`.

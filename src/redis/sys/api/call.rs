@@ -1,9 +1,9 @@
 //! Calls commands of the server, and reads their replies.
 
-use super::{lock, Ctx, Done, OwnedStr, Str};
+use super::{Ctx, Done, OwnedStr, Str, lock};
 use redis_module::raw::{self, RedisModuleCallReply, RedisModuleCtx};
 use redisraft_resp::Reply;
-use std::ffi::{c_char, c_void, CStr, CString};
+use std::ffi::{CStr, CString, c_char, c_void};
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -169,11 +169,7 @@ impl CallReply<'_> {
         // SAFETY: the result is null, or describes a buffer of the reply.
         unsafe {
             let start = get(self.0, &mut length);
-            if start.is_null() {
-                &[]
-            } else {
-                std::slice::from_raw_parts(start.cast(), length)
-            }
+            if start.is_null() { &[] } else { std::slice::from_raw_parts(start.cast(), length) }
         }
     }
 

@@ -1,6 +1,6 @@
 //! What the module API shows of a connected client, by its id.
 
-use super::{lock, OK};
+use super::{OK, lock};
 use redis_module::raw;
 
 /// Whether a connected client is connected over TLS.

@@ -1,11 +1,11 @@
 //! The context of a callback: its client, its database, and the state of the server.
 
-use super::{lock, How, Locked, OwnedStr, Str, OK};
+use super::{How, Locked, OK, OwnedStr, Str, lock};
 use nix::errno::Errno;
 use redis_module::raw::{self, KeyType, RedisModuleCtx};
 use std::cell::UnsafeCell;
 use std::collections::HashMap;
-use std::ffi::{c_int, CStr};
+use std::ffi::{CStr, c_int};
 use std::marker::PhantomData;
 
 /// A reference lives as long as the callback that has received it.

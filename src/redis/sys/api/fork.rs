@@ -1,6 +1,6 @@
 //! Work in a forked child of the server, which runs only one at a time.
 
-use super::{lock, Ctx};
+use super::{Ctx, lock};
 use std::ffi::{c_int, c_void};
 
 /// Proves that the code runs in a forked child, whose dataset nothing else changes.

@@ -4,7 +4,7 @@ use super::Ctx;
 use redis_module::raw::RedisModuleServerInfoData;
 use redisraft_model::server::capabilities::Capabilities;
 use redisraft_model::server::version::Server;
-use redisraft_resp::{info_databases, info_field, DatabaseInfo};
+use redisraft_resp::{DatabaseInfo, info_databases, info_field};
 use std::ffi::{CStr, CString};
 
 /// One section, read without a command: the server's statistics and monitors do not see it.

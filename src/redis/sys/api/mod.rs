@@ -27,9 +27,9 @@ mod strings;
 pub mod timers;
 pub mod users;
 
-pub use call::{take_own_call, CallReply, How};
+pub use call::{CallReply, How, take_own_call};
 pub use clients::*;
-pub use context::{add_latency_sample, is_paused, is_since_7_2, reset_dataset, Ctx};
+pub use context::{Ctx, add_latency_sample, is_paused, is_since_7_2, reset_dataset};
 pub use lock::Locked;
 pub use reply::Done;
 pub use strings::{OwnedStr, Str};

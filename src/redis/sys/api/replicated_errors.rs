@@ -3,8 +3,8 @@
 //! Only a statistic in `INFO` shows these errors, and `CONFIG RESETSTAT` clears it. So the statistic is read just
 //! before that command and again before the next command, and its increases are added up.
 
-use super::info::Section;
 use super::Ctx;
+use super::info::Section;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 static TOTAL: AtomicU64 = AtomicU64::new(0);

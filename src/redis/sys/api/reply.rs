@@ -2,8 +2,8 @@
 
 use super::{CallReply, Ctx};
 use redisraft_model::replies::tree::Tree;
-use redisraft_resp::{parse_part, Part};
-use std::ffi::{c_char, c_int, CString};
+use redisraft_resp::{Part, parse_part};
+use std::ffi::{CString, c_char, c_int};
 
 /// A command is answered, or its client is blocked, disconnected, or answered in another way.
 pub struct Done;

@@ -3,9 +3,9 @@
 use super::lock;
 use redis_module::raw::RedisModuleString;
 use std::cell::UnsafeCell;
-use std::ffi::{c_int, CStr};
+use std::ffi::{CStr, c_int};
 use std::marker::PhantomData;
-use std::ptr::{null_mut, NonNull};
+use std::ptr::{NonNull, null_mut};
 
 /// A string of the server. A slice of references has the layout of an `argv`.
 #[repr(C)]

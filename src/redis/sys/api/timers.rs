@@ -4,7 +4,7 @@
 //! wake the main thread. Deadlines are checked on a monotonic clock, both then and in every turn of the event loop,
 //! which turns several times a second.
 
-use super::{lock, Ctx, Locked, OK};
+use super::{Ctx, Locked, OK, lock};
 use redis_module::raw::RedisModuleCtx;
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
 //! ACL users, and the user of a client.
 
-use super::{database_of, lock, Ctx, Locked, OwnedStr, Str, OK};
+use super::{Ctx, Locked, OK, OwnedStr, Str, database_of, lock};
 use nix::errno::Errno;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString, RedisModuleUser};
 use std::cell::RefCell;
-use std::ffi::{c_int, c_void, CStr};
-use std::ptr::{null_mut, NonNull};
+use std::ffi::{CStr, c_int, c_void};
+use std::ptr::{NonNull, null_mut};
 use std::sync::OnceLock;
 
 /// A user of the server's ACL. It is looked up for each question, because `ACL DELUSER` may have freed it. It then has no rights.

@@ -1,9 +1,9 @@
 //! Registers commands.
 
-use super::{conjure, Stateless};
-use crate::redis::sys::api::{api, Ctx, Done, Str, OK};
+use super::{Stateless, conjure};
+use crate::redis::sys::api::{Ctx, Done, OK, Str, api};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
-use std::ffi::{c_int, CStr};
+use std::ffi::{CStr, c_int};
 
 /// # Safety
 /// The server calls this for a command that was registered with an `F`.

@@ -1,11 +1,11 @@
 //! Module configs: settings that the server reads from its file and command line, and serves in `CONFIG`.
 
-use crate::redis::sys::api::{api, lock, Ctx, Locked, OwnedStr, Str, ERR, OK};
+use crate::redis::sys::api::{Ctx, ERR, Locked, OK, OwnedStr, Str, api, lock};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use redisraft_model::settings::Value;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::ffi::{c_char, c_int, c_longlong, c_void, CString};
+use std::ffi::{CString, c_char, c_int, c_longlong, c_void};
 
 type Error = *mut *mut RedisModuleString;
 

@@ -1,11 +1,11 @@
 //! Subscribes to the server's events. The module is never unloaded, so no subscription ends.
 
-use super::{conjure, registered, Stateless};
-use crate::redis::sys::api::{api, lock, Ctx, OK};
+use super::{Stateless, conjure, registered};
+use crate::redis::sys::api::{Ctx, OK, api, lock};
 use crate::redis::sys::output::Client;
 use crate::redis::sys::process::{child, crash};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleEvent, RedisModuleInfoCtx};
-use std::ffi::{c_int, c_void, CStr, CString};
+use std::ffi::{CStr, CString, c_int, c_void};
 use std::os::fd::RawFd;
 
 pub enum Event<'a> {

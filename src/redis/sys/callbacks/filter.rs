@@ -1,7 +1,7 @@
 //! Command filters, which see and rewrite the words of a command before the server does.
 
-use super::{conjure, registered, Stateless};
-use crate::redis::sys::api::{api, lock, Ctx, OwnedStr, Str};
+use super::{Stateless, conjure, registered};
+use crate::redis::sys::api::{Ctx, OwnedStr, Str, api, lock};
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output::Client;
 use redis_module::raw::{self, RedisModuleCommandFilterCtx};

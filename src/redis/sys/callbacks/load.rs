@@ -1,10 +1,10 @@
 //! The two functions that the server looks up in the module's file.
 
 use crate::redis::sys::api::logger::{self, log_line};
-use crate::redis::sys::api::{info, Ctx, OwnedStr, Str, ERR, OK};
+use crate::redis::sys::api::{Ctx, ERR, OK, OwnedStr, Str, info};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use redisraft_config::secret_arguments::masks;
-use std::ffi::{c_int, CStr};
+use std::ffi::{CStr, c_int};
 
 const MODULE_VERSION: c_int = 1;
 
@@ -14,13 +14,14 @@ macro_rules! export {
         /// # Safety
         /// The server calls this when it loads the module.
         #[allow(unsafe_code)]
-        #[no_mangle]
+        #[unsafe(no_mangle)]
         unsafe extern "C" fn RedisModule_OnLoad(
             ctx: *mut redis_module::raw::RedisModuleCtx,
             argv: *mut *mut redis_module::raw::RedisModuleString,
             argc: std::ffi::c_int,
         ) -> std::ffi::c_int {
-            $crate::redis::sys::callbacks::load::on_load(ctx, argv, argc, $load)
+            // SAFETY: these are the arguments that the server has passed.
+            unsafe { $crate::redis::sys::callbacks::load::on_load(ctx, argv, argc, $load) }
         }
     };
 }
@@ -76,7 +77,7 @@ unsafe fn mask_passwords(argv: *mut *mut RedisModuleString, argc: c_int) {
 }
 
 /// Refuses `MODULE UNLOAD`: the server would keep accepting writes without replicating them.
-#[no_mangle]
+#[unsafe(no_mangle)]
 extern "C" fn RedisModule_OnUnload(_: *mut RedisModuleCtx) -> c_int {
     log_line(
         c"warning",

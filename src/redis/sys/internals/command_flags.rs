@@ -7,7 +7,7 @@ use super::function;
 use crate::redis::sys::api::lock;
 use redisraft_frontend::gate::exemptions;
 use redisraft_resp::Reply;
-use std::ffi::{c_char, CStr, CString};
+use std::ffi::{CStr, CString, c_char};
 
 /// The flags lie within the first words of a `struct redisCommand`, which has more than 30.
 type Beginning = [u64; 24];

@@ -11,9 +11,9 @@
 //! The result is then no longer the server's digest.
 
 use super::function;
-use crate::redis::sys::api::{api, fork::Child, Str};
+use crate::redis::sys::api::{Str, api, fork::Child};
 use redis_module::raw;
-use redisraft_model::dataset::digest::{Digest, DIGEST_BYTES};
+use redisraft_model::dataset::digest::{DIGEST_BYTES, Digest};
 use std::collections::BTreeMap;
 use std::ffi::c_void;
 

@@ -6,7 +6,7 @@
 use super::function;
 use super::notifications::numbers_of_server;
 use super::procedures::{self, Procedure};
-use crate::redis::sys::api::{info, Ctx, Locked};
+use crate::redis::sys::api::{Ctx, Locked, info};
 use std::ffi::c_int;
 
 struct Found {

@@ -4,7 +4,7 @@
 use super::function;
 use crate::redis::sys::api::api;
 use crate::redis::sys::output::Client;
-use std::ffi::{c_char, c_int, c_void, CStr};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::OnceLock;
 use std::time::SystemTime;
 

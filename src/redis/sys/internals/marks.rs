@@ -4,10 +4,10 @@
 //! the callback. So a mark takes the way of the server's own pings to its replicas, by functions outside the module API.
 
 use super::function;
-use crate::redis::sys::api::{self, lock, Ctx, OwnedStr, Str};
+use crate::redis::sys::api::{self, Ctx, OwnedStr, Str, lock};
 use redis_module::raw::RedisModuleString;
 use redisraft_frontend::gate::Mark;
-use std::ffi::{c_int, CStr};
+use std::ffi::{CStr, c_int};
 use std::sync::OnceLock;
 
 type Step = unsafe extern "C" fn();

@@ -58,7 +58,7 @@ pub mod tracking;
 pub mod unparsed_input;
 pub mod values;
 
-use std::ffi::{c_void, CStr};
+use std::ffi::{CStr, c_void};
 
 /// The address of a function or variable in the running program.
 pub(super) fn symbol(name: &CStr) -> Result<*mut c_void, String> {

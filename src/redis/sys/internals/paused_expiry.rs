@@ -5,7 +5,7 @@
 //! gone wait for that to be committed. Keys that nobody reads stay until the pause ends.
 
 use super::{function, marks};
-use crate::redis::sys::api::{self, api, Ctx, Locked, OwnedStr, Str, OK};
+use crate::redis::sys::api::{self, Ctx, Locked, OK, OwnedStr, Str, api};
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use std::cell::RefCell;
 use std::ffi::{c_char, c_int};

@@ -12,8 +12,8 @@
 //! an earlier write before the list is changed.
 
 use super::function;
-use crate::redis::sys::api::{api, Locked};
-use crate::redis::sys::output::{with_client, Client, Pinned};
+use crate::redis::sys::api::{Locked, api};
+use crate::redis::sys::output::{Client, Pinned, with_client};
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::ffi::c_void;

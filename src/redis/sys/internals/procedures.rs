@@ -1,7 +1,7 @@
 //! Puts a wrapper in the place of the function of one of the server's commands.
 
 use super::function;
-use std::ffi::{c_char, CStr};
+use std::ffi::{CStr, c_char};
 
 /// A command is longer. Its function lies within these words.
 const COMMAND_WORDS: usize = 24;

@@ -5,11 +5,11 @@
 
 use super::function;
 use super::placeholder::{append_to, with_longer_start};
-use super::procedures::{replace, Procedure};
-use crate::redis::sys::api::{api, lock, Locked, OwnedStr, Str};
+use super::procedures::{Procedure, replace};
+use crate::redis::sys::api::{Locked, OwnedStr, Str, api, lock};
 use redis_module::raw::RedisModuleString;
 use redisraft_frontend::cursors::{find_head, head};
-use std::ffi::{c_char, c_int, c_void, CStr, CString};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
 
 type Words = *mut *mut RedisModuleString;

@@ -18,7 +18,7 @@ use crate::redis::sys::api::fork::Child;
 use crate::redis::sys::api::{self, Str};
 use crate::redis::sys::output::Client;
 use redis_module::raw::RedisModuleString;
-use std::ffi::{c_char, c_int, c_void, CStr, CString};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::sync::OnceLock;
 
 type Lookup = unsafe extern "C" fn(u64) -> *mut c_void;

@@ -7,7 +7,7 @@
 //! matter what it has waited for: this module, a pause, or a blocking command of its own.
 
 use super::{function, io_jobs};
-use crate::redis::sys::api::{lock, timers, Locked};
+use crate::redis::sys::api::{Locked, lock, timers};
 use crate::redis::sys::output::{self, Client};
 use rustc_hash::FxHashSet;
 use std::cell::{RefCell, RefMut};

@@ -7,12 +7,12 @@
 //! A [`Key`] is only a name, and outlives any command. An [`Open`] points to the value, and no command can run while an
 //! [`Open`] exists.
 
-use super::digest::{without_value, AddBytes, AddValue};
+use super::digest::{AddBytes, AddValue, without_value};
 use super::{function, notifications};
 use crate::redis::sys::api::lock::Frozen;
-use crate::redis::sys::api::{api, Ctx, OwnedStr, Str, OK};
+use crate::redis::sys::api::{Ctx, OK, OwnedStr, Str, api};
 use redis_module::raw;
-use redisraft_model::dataset::digest::{Digest, DIGEST_BYTES};
+use redisraft_model::dataset::digest::{DIGEST_BYTES, Digest};
 use redisraft_model::dataset::slices::{Hasher, Kind, Shape};
 use redisraft_model::server::version::{Kind as ServerKind, Server};
 use std::cell::{Cell, OnceCell};
@@ -220,11 +220,7 @@ impl<'c> Databases<'c> {
             && unsafe {
                 api!(RedisModule_Scan)(self.ctx.pointer(), (&raw mut cursor).cast(), Some(on_key), names) != 0
             };
-        if goes_on {
-            cursor.position
-        } else {
-            0
-        }
+        if goes_on { cursor.position } else { 0 }
     }
 
     /// Returns `None` if there is no such database. Otherwise the database is left selected.
@@ -295,7 +291,7 @@ impl<'c> Key<'c> {
         const LOOKUPS: i64 = 3;
         let numbers = notifications::numbers_of_server().ok()?;
         // Each pair of numbers is a candidate for the 64-bit counter. The last pair may be incomplete.
-        let places = numbers.chunks_exact(2).map(|pair| pair[0].cast::<i64>());
+        let places = numbers.as_chunks::<2>().0.iter().map(|pair| pair[0].cast::<i64>());
         // SAFETY: each place is within `server`, and each handle is closed.
         unsafe {
             let mut places: Vec<_> = places.map(|place| (place, place.read_volatile())).collect();

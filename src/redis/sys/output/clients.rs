@@ -1,8 +1,8 @@
 //! Connected clients at the gate, by their ids. Nothing happens to a client that is gone.
 
 use super::hooks::socket_of;
-use super::{with_gate, Client};
-use crate::redis::sys::api::{client_list, Ctx};
+use super::{Client, with_gate};
+use crate::redis::sys::api::{Ctx, client_list};
 use redisraft_frontend::gate;
 
 /// Returns the client as the gate knows it. One whose output cannot be held is disconnected before its command runs.

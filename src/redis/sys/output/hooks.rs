@@ -9,8 +9,8 @@
 //! loop if the server would otherwise spin on it. A forwarding node shuts a client in the same way while its output has
 //! placeholders, but lets long replies before the first placeholder leave.
 
-use super::layout::{layout, Client, Connection, SetHandler, Table};
-use super::{reserved_connections, tls, with_gate, Offer};
+use super::layout::{Client, Connection, SetHandler, Table, layout};
+use super::{Offer, reserved_connections, tls, with_gate};
 use crate::redis::sys::api;
 use crate::redis::sys::internals::{placeholder, unparsed_input};
 use nix::errno::Errno;

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
 use std::mem::transmute;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The bytes of `server` that are searched for the replication id. It lies in the first 6 KiB of every known server.
 const SEARCHED_BYTES: usize = 12 << 10;

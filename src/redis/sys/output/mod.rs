@@ -20,15 +20,15 @@ mod tls;
 pub mod yielding;
 
 pub use clients::{
-    at_gate, backlog, bytes_in_socket, cut_off, disconnect, flush, follow_gate, has_hung_up, has_replies,
-    has_unsent, keep_on_main_thread, with_client, Pinned, Unread,
+    Pinned, Unread, at_gate, backlog, bytes_in_socket, cut_off, disconnect, flush, follow_gate, has_hung_up,
+    has_replies, has_unsent, keep_on_main_thread, with_client,
 };
-pub use layout::{find, is_yielding, sharing_pauses, stream_offset, Client};
+pub use layout::{Client, find, is_yielding, sharing_pauses, stream_offset};
 pub use sockets::System;
 
 use redisraft_frontend::forwarding::OutputCopies;
 use redisraft_frontend::gate::{Gate, Moment, Outlet, Socket, Written};
-use std::sync::atomic::{fence, Ordering};
+use std::sync::atomic::{Ordering, fence};
 use std::sync::{LazyLock, OnceLock};
 
 static OUTLET: OnceLock<Outlet<System>> = OnceLock::new();

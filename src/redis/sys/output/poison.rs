@@ -2,7 +2,7 @@
 //! then does not send that command to the next leader (P16 in `frontend/forwarding/sender/poison.rs`).
 
 use super::{Client, OUTLET};
-use nix::sys::socket::{send, shutdown, MsgFlags, Shutdown};
+use nix::sys::socket::{MsgFlags, Shutdown, send, shutdown};
 use redisraft_frontend::gate::{Gate, Socket};
 use redisraft_net::PoisonCommand;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering::Relaxed};

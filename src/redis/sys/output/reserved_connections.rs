@@ -3,10 +3,10 @@
 //! The server writes its refusal to a connection that has no client yet, and closes it at once. The hooks withhold both, and do
 //! what the server does with a connection that it accepts.
 
-use super::layout::{layout, Client, Connection};
+use super::layout::{Client, Connection, layout};
 use crate::redis::sys::api::lock;
 use crate::redis::sys::internals::{function, symbol};
-use nix::sys::socket::{getpeername, getsockname, SockaddrStorage};
+use nix::sys::socket::{SockaddrStorage, getpeername, getsockname};
 use redisraft_frontend::clients::reserved_connections::REFUSAL;
 use std::cell::Cell;
 use std::ffi::c_int;

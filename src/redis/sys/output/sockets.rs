@@ -1,12 +1,12 @@
 //! The system calls of the gate's outlet: sends, waits for room in full sockets, and keeps a socket open.
 
 use nix::errno::Errno;
-use nix::fcntl::{fcntl, FcntlArg};
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
-use nix::sys::resource::{getrlimit, Resource};
-use nix::sys::socket::{getsockopt, recv, send, sockopt, MsgFlags};
-use redisraft_frontend::gate::{Sent, Socket, Sockets, MAX_ORPHANS};
+use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::socket::{MsgFlags, getsockopt, recv, send, sockopt};
+use redisraft_frontend::gate::{MAX_ORPHANS, Sent, Socket, Sockets};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::OnceLock;
 

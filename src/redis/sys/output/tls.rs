@@ -3,11 +3,11 @@
 //! OpenSSL writes through a `BIO`. The server gives it one for the socket, and the module replaces that with its own.
 //! The gate thus keeps records that are encrypted already, and sending them later needs neither the session nor its thread.
 
-use super::layout::Connection;
 use super::Offer;
+use super::layout::Connection;
 use nix::errno::Errno;
 use std::borrow::Cow;
-use std::ffi::{c_char, c_int, c_long, c_void, CStr};
+use std::ffi::{CStr, c_char, c_int, c_long, c_void};
 use std::sync::OnceLock;
 
 type Pointer = *mut c_void;

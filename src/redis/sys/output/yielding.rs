@@ -1,7 +1,7 @@
 //! Makes the server enter its event loop in the middle of a command, for the self-test.
 
 use super::is_yielding;
-use crate::redis::sys::api::{api, timers, Ctx};
+use crate::redis::sys::api::{Ctx, api, timers};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const THRESHOLD: &str = "busy-reply-threshold";

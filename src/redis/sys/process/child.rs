@@ -24,7 +24,9 @@ pub fn install() {
         let null = libc::open(c"/dev/null".as_ptr(), libc::O_RDWR | libc::O_CLOEXEC);
         NULL.store(null, Ordering::Relaxed);
         if null < 0 || libc::pthread_atfork(None, None, Some(let_go)) != 0 {
-            log::warn!("children of this server will hold its connections and the lock of its log as long as they live");
+            log::warn!(
+                "children of this server will hold its connections and the lock of its log as long as they live"
+            );
         }
     }
 }

@@ -18,8 +18,8 @@ use crate::redis::sys::output::poison;
 use crate::redis::sys::process::{crash_deadline, open_files, signals};
 use redisraft_storage::halt;
 use std::ffi::{c_int, c_void};
-use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 
 /// How long to wait for work in progress: a write batch of the log, or a turn of the raft thread. If the disk hangs for
 /// longer, the process cannot exit either.
@@ -52,7 +52,9 @@ static FORMER_OUT_OF_MEMORY: OnceLock<OutOfMemory> = OnceLock::new();
 pub fn install() {
     PROCESS.store(std::process::id(), Ordering::SeqCst);
     if handle_lack_of_memory().is_err() {
-        log::warn!("this server hides the handler of its allocator: a forwarded command that exhausts the memory may end two nodes");
+        log::warn!(
+            "this server hides the handler of its allocator: a forwarded command that exhausts the memory may end two nodes"
+        );
     }
     for (signal, former) in SIGNALS.into_iter().zip(&FORMER) {
         // SAFETY: the calls read and write plain local structures, which are valid when zeroed. The handler is
@@ -66,7 +68,9 @@ pub fn install() {
             let is_handled = action.sa_sigaction != libc::SIG_DFL && action.sa_sigaction != libc::SIG_IGN;
             if is_handled && !symbols::is_of_server(action.sa_sigaction) {
                 // The other handler may recover from the signal, and then the node must keep running.
-                log::warn!("another module handles signal {signal}: should the server crash by it, this node lives on until the server has ended. Load redis-raft before that module");
+                log::warn!(
+                    "another module handles signal {signal}: should the server crash by it, this node lives on until the server has ended. Load redis-raft before that module"
+                );
                 continue;
             }
             former.handler.store(action.sa_sigaction, Ordering::SeqCst);

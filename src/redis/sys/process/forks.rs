@@ -28,7 +28,9 @@ pub fn install(bridge: Arc<Bridge>) {
     SERVER.get_or_init(|| (std::process::id(), bridge));
     // SAFETY: names functions of this module, which is never unloaded.
     if unsafe { libc::pthread_atfork(Some(before), Some(after), None) } != 0 {
-        log::warn!("forks of this server will not be announced: one that outlasts raft.election-timeout causes an election");
+        log::warn!(
+            "forks of this server will not be announced: one that outlasts raft.election-timeout causes an election"
+        );
     }
 }
 

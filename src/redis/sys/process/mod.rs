@@ -7,7 +7,7 @@ pub mod forks;
 mod open_files;
 pub mod signals;
 
-use std::ffi::{c_int, c_void, CStr, CString};
+use std::ffi::{CStr, CString, c_int, c_void};
 use std::path::PathBuf;
 
 /// Ends the process without cleanup, as in a crash.
@@ -45,7 +45,7 @@ pub fn matching(pattern: &str) -> Vec<PathBuf> {
 ///
 /// # Safety
 /// `memory` came from `malloc`, and nobody uses it any more.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn sdallocx(memory: *mut c_void, _size: usize, _flags: c_int) {
     libc::free(memory);
 }

@@ -1,6 +1,6 @@
 //! Lists this process's descriptors and threads without allocating or locking, for forked children and signal handlers.
 
-use std::ffi::{c_int, c_void, CStr};
+use std::ffi::{CStr, c_int, c_void};
 use std::mem::{offset_of, size_of, zeroed};
 
 /// An open descriptor beyond standard input, output and error.

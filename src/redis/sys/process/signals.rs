@@ -9,8 +9,8 @@
 
 use std::ffi::{c_int, c_void};
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 static LEADING: AtomicBool = AtomicBool::new(false);
 static FORWARDING: AtomicBool = AtomicBool::new(false);

@@ -8,8 +8,8 @@ use crate::features::Feature;
 use crate::judges::patient::tenants;
 use crate::shim::Control;
 use crate::threads::within;
-use crate::violation::{setup_failed, Result, Violation};
-use cluster::{parse_info, Server, Setup};
+use crate::violation::{Result, Violation, setup_failed};
+use cluster::{Server, Setup, parse_info};
 
 /// Its user at the members, whose password never changes. Release 0.3.0 does not know `+raft.tap`.
 pub const USER: &str = "gateway on >of-the-gateway +@all";

@@ -87,10 +87,10 @@ impl Fleet {
             } else if is(info, "raft_state", "uninitialized") || is(info, "raft_state", "joining") {
                 let lost_id =
                     self.nodes[*node].lost_id.as_ref().filter(|_| !self.has(Feature::ReplaceLostNodes));
-                if let (Some(id), Some((leader, _))) = (lost_id, leader) {
-                    if members.iter().flatten().any(|member| member == id) {
-                        self.ask(*leader, &format!("RAFT.NODE REMOVE {id}"), CHANGE_PATIENCE);
-                    }
+                if let (Some(id), Some((leader, _))) = (lost_id, leader)
+                    && members.iter().flatten().any(|member| member == id)
+                {
+                    self.ask(*leader, &format!("RAFT.NODE REMOVE {id}"), CHANGE_PATIENCE);
                 }
                 has_joined |= self.bring_in(*node);
             }

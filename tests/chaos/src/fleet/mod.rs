@@ -17,9 +17,9 @@ use crate::roster::Roster;
 use crate::shim::{self, Control, Sync, Write};
 use crate::threads::within;
 use crate::tls::Tls;
-use crate::violation::{setup_failed, Result, Violation};
+use crate::violation::{Result, Violation, setup_failed};
 use cluster::{
-    free_port, module_library, parse_info, peer_port, Info, Proxy, Server, Setup, Value, PATIENCE,
+    Info, PATIENCE, Proxy, Server, Setup, Value, free_port, module_library, parse_info, peer_port,
 };
 
 use config::FIRST_PASSWORD;

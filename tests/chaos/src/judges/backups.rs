@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::features::Feature;
 use crate::fleet::{Fleet, INFO_PATIENCE};
 use crate::threads::within;
-use crate::violation::{setup_failed, Result, Violation};
+use crate::violation::{Result, Violation, setup_failed};
 use cluster::damage::raftlog_tool;
 use cluster::{Server, Setup};
 

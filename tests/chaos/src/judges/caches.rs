@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
-use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use redisraft_sim::random::Random;
@@ -21,7 +21,7 @@ use crate::fleet::{Fleet, Place};
 use crate::session::Session;
 use crate::threads::Worker;
 use crate::violation::{Result, Violation};
-use cluster::{encode, Connection, Value};
+use cluster::{Connection, Value, encode};
 
 /// The manual promises two seconds. One more is allowed, because a `PING` does not show whether the module's own
 /// threads have run.

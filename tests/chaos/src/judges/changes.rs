@@ -16,9 +16,9 @@ use crate::fleet::{Fleet, INFO_PATIENCE};
 use crate::plan::OTHER_RELEASE;
 use crate::roster::Roster;
 use crate::session::is_refusal;
-use crate::threads::{lock, within, Worker};
-use crate::violation::{setup_failed, Result, Violation};
-use cluster::{encode, Connection, Server, Setup, Value, PATIENCE};
+use crate::threads::{Worker, lock, within};
+use crate::violation::{Result, Violation, setup_failed};
+use cluster::{Connection, PATIENCE, Server, Setup, Value, encode};
 
 const CALLS_AT_EACH_NODE: usize = 8;
 const PERIOD: Duration = Duration::from_millis(60);

@@ -92,7 +92,7 @@ fn write(roster: &Roster, node: usize, goes_on: &dyn Fn() -> bool) -> Vec<Instan
             match connection.receive() {
                 Ok(reply) => {
                     answered.extend((reply.is_ok() || reply.is_error("OOM")).then(Instant::now));
-                    idle = Some(connection).filter(|_| !reply.is_error("NOAUTH"));
+                    idle = (!reply.is_error("NOAUTH")).then_some(connection);
                 }
                 Err(error) if error.kind() == ErrorKind::TimedOut => waiting.push_back((sent, connection)),
                 Err(_) => {}

@@ -14,9 +14,9 @@ use redisraft_sim::random::Random;
 use crate::effects::ABANDONED;
 use crate::fleet::{Fleet, Place};
 use crate::session::Session;
-use crate::threads::{within, Worker};
+use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
-use cluster::{parse_info, Connection, Value, PATIENCE};
+use cluster::{Connection, PATIENCE, Value, parse_info};
 
 const APPEND: &str = "local term = redis.call('INFO', 'raft'):match('raft_current_term:(%d+)') \
                       return redis.call('RPUSH', KEYS[1], ARGV[1] .. ':' .. term)";
@@ -52,7 +52,7 @@ pub fn fault(outcomes: &[Outcome], list: &[(usize, u64)]) -> Option<String> {
                 return Some(format!(
                     "the connection of write {number} was closed in term {term}, and the leader of term {executed_in} \
                      has executed it after the answered write {last_answered}"
-                ))
+                ));
             }
             Outcome::Abandoned { .. } | Outcome::Unknown => {}
         }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::restore::Outcome;
 use crate::roster::Roster;
 use crate::session::Session;
-use crate::threads::{within, Worker};
+use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
-use cluster::{Value, PATIENCE};
+use cluster::{PATIENCE, Value};
 
 const KEYS: usize = 600;
 /// The number of keys at the start of the list that no client writes after the mistake.
@@ -25,8 +25,7 @@ const WRONG: [&str; 3] = [NIL, "wrong", "wrong"];
 const LATER: [&str; 2] = ["later", NIL];
 /// Assigns the values in `ARGV` to the keys in rotation. A deletion sets its key first, so that it is a write even if
 /// the key was missing.
-const WRITE: &str =
-    "for i, key in ipairs(KEYS) do local value = ARGV[(i - 1) % #ARGV + 1] redis.call('SET', key, value) \
+const WRITE: &str = "for i, key in ipairs(KEYS) do local value = ARGV[(i - 1) % #ARGV + 1] redis.call('SET', key, value) \
                      if value == '(nil)' then redis.call('DEL', key) end end return 1";
 
 /// Returns whether the write was answered.

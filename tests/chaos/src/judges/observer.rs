@@ -9,7 +9,7 @@ use crate::effects::{
     Counts, ENDORSED, EVICTED, FORWARDED, FULL_ROLLBACKS, PARTIAL_ROLLBACKS, RECOVERED, ROLLBACKS_COMPARED,
 };
 use crate::roster::Roster;
-use crate::threads::{lock, Worker};
+use crate::threads::{Worker, lock};
 use crate::violation::Violation;
 use cluster::parse_info;
 

@@ -4,14 +4,14 @@
 //! place when the cluster has converged.
 
 use std::collections::BTreeSet;
-use std::sync::mpsc::{channel, Receiver};
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use crate::fleet::Fleet;
 use crate::roster::Roster;
-use crate::threads::{within, Worker};
+use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
-use cluster::{Connection, Server, Setup, Value, PATIENCE};
+use cluster::{Connection, PATIENCE, Server, Setup, Value};
 
 const PERIOD: Duration = Duration::from_millis(150);
 const READS_AT_EACH_NODE: usize = 20;

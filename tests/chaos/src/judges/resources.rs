@@ -10,7 +10,7 @@ use crate::fleet::{Fleet, INFO_PATIENCE};
 use crate::roster::Roster;
 use crate::threads::within;
 use crate::violation::{Result, Violation};
-use cluster::{encode, Connection, Server, Value};
+use cluster::{Connection, Server, Value, encode};
 
 /// The promised memory limit of a gateway whose clients read their replies promptly.
 const MAX_GATEWAY_BYTES: u64 = 100_000_000;

@@ -10,7 +10,7 @@ use crate::roster::Roster;
 use crate::session::Session;
 use crate::threads::within;
 use crate::violation::{Result, Violation};
-use cluster::{Value, PATIENCE};
+use cluster::{PATIENCE, Value};
 
 const NAMES: [&str; 4] = ["unchanged", "overwritten", "deleted", "added"];
 /// What `MGET` gives for them.

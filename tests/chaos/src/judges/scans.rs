@@ -11,7 +11,7 @@ use crate::effects::SCANS_REPEATED;
 use crate::fleet::Fleet;
 use crate::plan::Fault;
 use crate::session::Session;
-use crate::threads::{within, Worker};
+use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
 use cluster::Value;
 

@@ -12,9 +12,9 @@ use redisraft_sim::random::Random;
 use super::logins::KEY;
 use crate::fleet::Fleet;
 use crate::roster::{Change, Roster};
-use crate::threads::{within, Worker};
+use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
-use cluster::{Connection, Value, PATIENCE};
+use cluster::{Connection, PATIENCE, Value};
 
 /// How long a node may take to log a user in, or to answer one that is deleted.
 const BRIEFLY: Duration = Duration::from_millis(300);

@@ -13,7 +13,7 @@ use redisraft_sim::random::Random;
 use super::changes::Reader;
 use crate::effects::WATCHED;
 use crate::fleet::Fleet;
-use crate::threads::{lock, within, Worker};
+use crate::threads::{Worker, lock, within};
 use crate::violation::{Result, Violation};
 use cluster::{Connection, Value};
 

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::{Nemesis, Undo, REPLY, TICK};
+use super::{Nemesis, REPLY, TICK, Undo};
 use crate::chronicle::Circumstance;
 use crate::effects::POISONED;
 use crate::judges::poison::PoisonCommand;

@@ -34,7 +34,7 @@ use crate::chronicle::{Chronicle, Circumstance};
 use crate::client::Client;
 use crate::effects::{Counts, FLIPPED_IN_LOG, FLIPPED_IN_SNAPSHOT, OVERDUE, PAUSES};
 use crate::features::Feature;
-use crate::fleet::{former_module, has_io_threads, Fleet};
+use crate::fleet::{Fleet, former_module, has_io_threads};
 use crate::judges::observer::Observer;
 use crate::judges::silence;
 use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Moment, Paused, Scope, Shape, Stored, Target};
@@ -182,14 +182,14 @@ impl<'a> Nemesis<'a> {
             if self.active[at].until <= now {
                 let over = self.active.remove(at);
                 self.undo(over.undo)?;
-            } else if let Undo::Flap { pairs, fault, next, cut } = &mut self.active[at].undo {
-                if *next <= now {
-                    (*cut, *next) = (!*cut, now + FLAP);
-                    for (from, to) in pairs.iter() {
-                        match *cut {
-                            true => self.fleet.proxy.set(*from, *to, *fault),
-                            false => self.fleet.proxy.heal(*from, *to),
-                        }
+            } else if let Undo::Flap { pairs, fault, next, cut } = &mut self.active[at].undo
+                && *next <= now
+            {
+                (*cut, *next) = (!*cut, now + FLAP);
+                for (from, to) in pairs.iter() {
+                    match *cut {
+                        true => self.fleet.proxy.set(*from, *to, *fault),
+                        false => self.fleet.proxy.heal(*from, *to),
                     }
                 }
             }

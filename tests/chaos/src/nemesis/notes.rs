@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::{Nemesis, Undo, REPLY, TICK};
+use super::{Nemesis, REPLY, TICK, Undo};
 use crate::chronicle::Circumstance;
 
 impl Nemesis<'_> {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use cluster::parse_info;
 
-use super::{Active, Nemesis, Undo, REPLY};
+use super::{Active, Nemesis, REPLY, Undo};
 use crate::fleet::INFO_PATIENCE;
 use crate::plan::{Manner, Shape, Target};
 use crate::threads::within;

@@ -1,11 +1,11 @@
 //! Tests that make the judge of deadlines fail, and one in which it sees a change of leader late in each wait.
 
-use cluster::{millis, seconds, serial, wait_for, PATIENCE};
+use cluster::{PATIENCE, millis, seconds, serial, wait_for};
 use redisraft_chaos::chronicle::Chronicle;
 use redisraft_chaos::effects::TIMEOUTS;
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::fleet::Fleet;
-use redisraft_chaos::judges::deadlines::{Bounds, Deadlines, BOUNDS};
+use redisraft_chaos::judges::deadlines::{BOUNDS, Bounds, Deadlines};
 use redisraft_chaos::violation::Result;
 
 use super::assert_found;

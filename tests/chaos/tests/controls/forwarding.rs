@@ -1,10 +1,10 @@
 //! Tests that make the judges of forwarding fail: those of twins, caches, impatient clients, poison commands and
 //! resources.
 
-use cluster::{holds_within, millis, seconds, serial, wait_for, PATIENCE};
+use cluster::{PATIENCE, holds_within, millis, seconds, serial, wait_for};
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::judges::caches::{Caches, Mode};
-use redisraft_chaos::judges::impatient::{fault, Outcome};
+use redisraft_chaos::judges::impatient::{Outcome, fault};
 use redisraft_chaos::judges::patient::Patients;
 use redisraft_chaos::judges::poison::PoisonCommand;
 use redisraft_chaos::judges::{logs, resources};

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use cluster::{millis, seconds, serial, wait_for, PATIENCE};
-use redisraft_chaos::judges::health::{Observations, Verdict, Watchers, SILENCE};
+use cluster::{PATIENCE, millis, seconds, serial, wait_for};
+use redisraft_chaos::judges::health::{Observations, SILENCE, Verdict, Watchers};
 
 use super::assert_found;
 use super::nodes::formed;

@@ -13,7 +13,7 @@ mod watcher;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use cluster::{encode, millis, seconds, serial, Server, Setup, Value, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, Value, encode, millis, seconds, serial};
 use linearizability::Operation;
 use redisraft_chaos::client::Client;
 use redisraft_chaos::judges::changes::Stream;

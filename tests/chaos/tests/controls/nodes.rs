@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use cluster::{millis, seconds, serial, wait_for, PATIENCE};
+use cluster::{PATIENCE, millis, seconds, serial, wait_for};
 use redisraft_chaos::chronicle::Chronicle;
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::fleet::Fleet;

@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
+use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, RunsFormerRelease, SlowScript};
 use cluster::millis;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
 use redisraft_chaos::judges::patient::work::Queue;
 use redisraft_frontend::forwarding::Disconnect;
 use redisraft_model::replies::errors::{LOST_LEADERS, STOPPED_LEADER};
-use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, RunsFormerRelease, SlowScript};
 
 const CLOSED: Mishap = Mishap::Closed { in_transaction: false };
 

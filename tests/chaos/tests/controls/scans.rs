@@ -1,7 +1,7 @@
 //! The controls of the judge of scans.
 
-use cluster::{seconds, serial, Value};
-use redisraft_chaos::judges::scans::{filling, scan, COMMANDS};
+use cluster::{Value, seconds, serial};
+use redisraft_chaos::judges::scans::{COMMANDS, filling, scan};
 
 use super::{assert_found, plain};
 

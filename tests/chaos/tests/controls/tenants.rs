@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster::{seconds, serial, wait_for, Connection, PATIENCE};
+use cluster::{Connection, PATIENCE, seconds, serial, wait_for};
 use redisraft_chaos::features::Feature;
 use redisraft_chaos::fleet::Place;
 use redisraft_chaos::judges::patient::Patients;
@@ -70,10 +70,9 @@ fn tenant_that_is_served_with_the_rights_of_another_differs_from_a_plain_server(
     let _serial = serial(seconds(240));
     let (fleet, _directory) = formed(1, &[Feature::Forwarding]);
     for user in ["shop", "blog"] {
-        assert!(fleet
-            .ask(0, &format!("ACL SETUSER {user} allkeys allchannels +@all"), PATIENCE)
-            .unwrap()
-            .is_ok());
+        assert!(
+            fleet.ask(0, &format!("ACL SETUSER {user} allkeys allchannels +@all"), PATIENCE).unwrap().is_ok()
+        );
     }
     let mut patients = Patients::start_at(&fleet, 0, &[Place { node: None, ..fleet.places().remove(0) }]);
     wait_for("a wrong reply", seconds(120), || patients.has_twin_ended());

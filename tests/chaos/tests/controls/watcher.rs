@@ -1,8 +1,8 @@
 //! The controls of the judge of `RAFT.WATCH`.
 
-use cluster::{seconds, serial, PATIENCE};
+use cluster::{PATIENCE, seconds, serial};
 use redisraft_chaos::judges::changes::Reader;
-use redisraft_chaos::judges::watcher::{Seen, Watcher, PATTERN};
+use redisraft_chaos::judges::watcher::{PATTERN, Seen, Watcher};
 
 use super::assert_found;
 use super::nodes::formed;

@@ -2,7 +2,7 @@
 
 use cluster::machine::in_private_network;
 use redisraft_chaos::features::Feature;
-use redisraft_chaos::plan::{Fault, Packets, Target, DROP_MS};
+use redisraft_chaos::plan::{DROP_MS, Fault, Packets, Target};
 
 use crate::{play, written};
 

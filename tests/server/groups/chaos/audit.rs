@@ -3,7 +3,7 @@
 
 use cluster::{Client, Value};
 use redisraft_frontend::once;
-use redisraft_frontend::slots::{Map, KEY};
+use redisraft_frontend::slots::{KEY, Map};
 use redisraft_node::replication::moves;
 use redisraft_resp::key_slot;
 

@@ -6,7 +6,7 @@ mod audit;
 
 use audit::Audit;
 use cluster::{
-    millis, number_of, seconds, serial, wait_for, Client, Connection, Deployment, Fault, Options, Value,
+    Client, Connection, Deployment, Fault, Options, Value, millis, number_of, seconds, serial, wait_for,
 };
 use cluster::{Cluster, PATIENCE};
 use redisraft_consensus::random::split_mix;

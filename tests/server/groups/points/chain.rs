@@ -6,7 +6,7 @@
 use super::{listed, take_point, with_backups};
 use crate::backups::load_export;
 use cluster::{
-    millis, number_of, seconds, serial, wait_for, Client, Cluster, Deployment, Server, Setup, Value,
+    Client, Cluster, Deployment, Server, Setup, Value, millis, number_of, seconds, serial, wait_for,
 };
 use cluster::{Options, PATIENCE};
 use redisraft_consensus::random::split_mix;

@@ -1,7 +1,7 @@
 //! Prints how long writers wait for a restore point, for docs/performance.md. `NODES=n` is the size of each of three groups.
 
 use super::{take_point, with_backups};
-use cluster::{millis, number_of, seconds, serial, Deployment};
+use cluster::{Deployment, millis, number_of, seconds, serial};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 

@@ -6,7 +6,7 @@ mod figures;
 use super::refuses;
 use crate::upgrade::{released_module, upgrade};
 use cluster::damage::raftlog_tool;
-use cluster::{seconds, serial, wait_for, Cluster, Deployment, Options, Server, Value, PATIENCE};
+use cluster::{Cluster, Deployment, Options, PATIENCE, Server, Value, seconds, serial, wait_for};
 
 /// Each node keeps its backups in its own `dir`.
 fn with_backups(size: usize) -> Options {

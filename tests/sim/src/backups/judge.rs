@@ -8,7 +8,7 @@
 //! * After the faults each node's backups reach the last entry and report no failure, without anybody's help.
 
 use super::volume::Volume;
-use super::{damage, Damage, DAY_SECS, DIRECTORY};
+use super::{DAY_SECS, DIRECTORY, Damage, damage};
 use crate::coverage;
 use crate::network::Host;
 use crate::redis::Dataset;

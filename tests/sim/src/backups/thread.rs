@@ -3,7 +3,7 @@
 use super::volume::Volume;
 use crate::disk::SimDisk;
 use crate::store::DIRECTORY;
-use crate::threads::{self, Wait, SPEED};
+use crate::threads::{self, SPEED, Wait};
 use redisraft_backup::{BackupError, BackupWorker, Directory, Dump, Mount, Second, Source};
 use redisraft_model::bridge::backups::{BackupRequest, Report, View};
 use redisraft_model::bridge::{Bridge, ToRuntime};
@@ -11,8 +11,8 @@ use redisraft_storage::log::Entry;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::mpsc::{channel, Sender, TryRecvError};
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, TryRecvError, channel};
 use std::time::Duration;
 
 pub struct LocalNode {

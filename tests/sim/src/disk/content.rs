@@ -1,7 +1,7 @@
 //! The bytes of one file: as the process reads them, and as a loss of power would leave them.
 
-use super::unreadable::{Unreadable, BLOCK_BYTES};
 use super::SECTOR_BYTES;
+use super::unreadable::{BLOCK_BYTES, Unreadable};
 use crate::coverage;
 use crate::random::Random;
 use std::io;

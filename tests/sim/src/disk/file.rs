@@ -1,7 +1,7 @@
 //! An open file.
 
 use super::unreadable::BLOCK_BYTES;
-use super::{Failure, Operation, SimDisk, SECTOR_BYTES};
+use super::{Failure, Operation, SECTOR_BYTES, SimDisk};
 use crate::coverage;
 use redisraft_storage::log::disk::{DiskFile, Mode};
 use std::io;

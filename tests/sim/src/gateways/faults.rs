@@ -1,7 +1,7 @@
 //! The faults of gateways. They are injected independently of the cluster's faults, because the cluster does not depend
 //! on any gateway.
 
-use super::{Event, Gateways, FIRST};
+use super::{Event, FIRST, Gateways};
 use crate::coverage;
 use crate::network::Host;
 use crate::random::Random;

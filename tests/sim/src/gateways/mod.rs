@@ -26,7 +26,7 @@ use crate::simulation::{self, Simulation};
 use crate::world::SimWorld;
 use crate::{coverage, machine, trace};
 pub use faults::GatewayPlan;
-use redisraft_gateway::{Effect, Endorser, Machine, View, ENDORSING_CONNECTION};
+use redisraft_gateway::{ENDORSING_CONNECTION, Effect, Endorser, Machine, View};
 use redisraft_introspection::health;
 use redisraft_model::bridge::{ToLinks, ToMain, ToNode, ToRaft};
 use redisraft_model::settings::Settings;

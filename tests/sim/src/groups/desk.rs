@@ -7,7 +7,7 @@ use super::{Deployment, Event, Place};
 use crate::redis::Delivery;
 use crate::trace;
 use redisraft_frontend::slots::Map;
-use redisraft_groups::call::{malformed, text, Action, CallResult, Machine, To};
+use redisraft_groups::call::{Action, CallResult, Machine, To, malformed, text};
 use redisraft_groups::map_sync::MapSync;
 use redisraft_groups::mover::Mover;
 use redisraft_groups::steps::recipient;

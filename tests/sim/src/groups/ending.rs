@@ -4,8 +4,8 @@ use super::desk::Job;
 use super::{Deployment, Place};
 use crate::client::Client;
 use crate::coverage;
-use crate::redis::{slot_of, Step, FIRST_TAGGED};
-use redisraft_frontend::slots::{Map, COUNT};
+use crate::redis::{FIRST_TAGGED, Step, slot_of};
+use redisraft_frontend::slots::{COUNT, Map};
 use redisraft_model::settings::Settings;
 
 /// Less than the rest of an idle mover, so that a missed change of the map shows.

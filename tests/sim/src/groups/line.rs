@@ -1,9 +1,9 @@
 //! Models `groups/client.rs`: a thread's connection to a leader. In place of timeouts, any call may lose its link.
 
-use super::links::Caller;
 use super::Deployment;
+use super::links::Caller;
 use crate::redis::{Delivery, Reply, Request, Step};
-use redisraft_groups::call::{error_of, words, CallResult, Words};
+use redisraft_groups::call::{CallResult, Words, error_of, words};
 use redisraft_groups::step::{self, slices};
 use redisraft_net::client::{CallError, Cause};
 use std::collections::VecDeque;
@@ -89,13 +89,13 @@ impl Line {
         while self.sent - self.read > window {
             last = match self.input.pop_front()? {
                 Delivery::Reply { reply: Reply::Called(redisraft_resp::Reply::Error(error)), .. } => {
-                    return Some(Err(error_of(&error)))
+                    return Some(Err(error_of(&error)));
                 }
                 Delivery::Reply { reply: Reply::Called(reply), .. } => reply,
                 Delivery::Closed { .. } => {
                     return Some(Err(
                         CallError::transient("the connection broke").with_cause(Cause::LeaderLost)
-                    ))
+                    ));
                 }
                 _ => return Some(Err(CallError::transient("the server is busy, or does not lead"))),
             };

@@ -40,7 +40,7 @@ use crate::network::Host;
 use crate::queue::Queue;
 use crate::random::Random;
 use crate::redis::{Delivery, FIRST_TAGGED};
-use crate::{trace, Simulation};
+use crate::{Simulation, trace};
 use links::Caller;
 use plan::DeploymentPlan;
 use std::collections::BTreeMap;

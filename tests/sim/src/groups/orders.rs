@@ -3,8 +3,8 @@
 use super::desk::Job;
 use super::plan::NAMES;
 use super::{Deployment, Event};
-use redisraft_frontend::slots::{Slots, COUNT};
-use redisraft_groups::call::{bulks, first, Action, CallResult, Machine, To};
+use redisraft_frontend::slots::{COUNT, Slots};
+use redisraft_groups::call::{Action, CallResult, Machine, To, bulks, first};
 use redisraft_groups::step::{Step, Word};
 use std::collections::VecDeque;
 

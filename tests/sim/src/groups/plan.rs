@@ -2,7 +2,7 @@
 
 use crate::features::{Feature, Features};
 use crate::node_roles::NodeRolePlan;
-use crate::plan::{Habits, NetworkPlan, Plan, WorstMoments, USUAL_PING_PERIOD_US};
+use crate::plan::{Habits, NetworkPlan, Plan, USUAL_PING_PERIOD_US, WorstMoments};
 use crate::random::Random;
 
 pub const NAMES: [&str; 3] = ["a", "b", "c"];

@@ -2,20 +2,20 @@
 //! server.
 
 use super::commands::{Master, Reply};
-use super::dataset::{fnv, MAP_DB, TEXT_TAG};
+use super::dataset::{MAP_DB, TEXT_TAG, fnv};
 use super::server::{Server, Turn};
 use crate::coverage;
 use crate::groups::visitors::Notice;
 use redisraft_admin::changes;
 use redisraft_consensus::random::split_mix;
-use redisraft_frontend::dispatch::{routing, Admits};
+use redisraft_frontend::dispatch::{Admits, routing};
 use redisraft_frontend::gate::Shows;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
-use redisraft_frontend::slots::{Hidden, Map, Slots, KEY};
-use redisraft_groups::call::{parse, text, Words};
+use redisraft_frontend::slots::{Hidden, KEY, Map, Slots};
+use redisraft_groups::call::{Words, parse, text};
 use redisraft_groups::steps::{Context, GroupServer, Steps};
-use redisraft_model::bridge::changes::{Call, ChangesOutcome};
 use redisraft_model::bridge::ToNode;
+use redisraft_model::bridge::changes::{Call, ChangesOutcome};
 use redisraft_model::tap;
 use redisraft_resp::parse_long_reply;
 use std::collections::BTreeSet;

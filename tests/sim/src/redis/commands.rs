@@ -308,11 +308,7 @@ fn key(kind: char, bundle: u32) -> Vec<u8> {
 }
 
 fn list_db(bundle: u32) -> u32 {
-    if bundle < FIRST_TAGGED {
-        LIST_DB
-    } else {
-        TEXT_DB
-    }
+    if bundle < FIRST_TAGGED { LIST_DB } else { TEXT_DB }
 }
 
 pub fn slot_of(bundle: u32) -> u16 {

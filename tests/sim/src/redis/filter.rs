@@ -1,14 +1,14 @@
 //! A command's way through the filter, the server's own checks and the wrapper. The real `frontend/dispatch/` decides.
 
-use super::commands::{keys_read, Master, Reply, Request, Step, Watched};
+use super::commands::{Master, Reply, Request, Step, Watched, keys_read};
 use super::output::client;
-use super::server::{Poisoned, Role, Server, Turn, LEADER_WAIT_US};
+use super::server::{LEADER_WAIT_US, Poisoned, Role, Server, Turn};
 use super::slots::Checked;
 use crate::coverage;
 use redisraft_frontend::clients::pause::Ending;
 use redisraft_frontend::command_table::{Class, Known};
 use redisraft_frontend::dispatch::wrapped::{self, Elsewhere, Execution};
-use redisraft_frontend::dispatch::{self, dispatch, Exec, Fact, Verdict};
+use redisraft_frontend::dispatch::{self, Exec, Fact, Verdict, dispatch};
 use redisraft_frontend::gate::Shows;
 use redisraft_frontend::slots::check::Command;
 use redisraft_model::bridge::changes::Call;

@@ -7,14 +7,14 @@ use super::roles::Host;
 use super::server::{Connection, Server, Turn};
 use crate::coverage;
 use redisraft_frontend::command_table::{self, Known};
-use redisraft_frontend::dispatch::timeouts::Timeout;
 use redisraft_frontend::dispatch::Admits;
+use redisraft_frontend::dispatch::timeouts::Timeout;
 use redisraft_frontend::forwarding::{
-    self, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route, Service, SINCE,
+    self, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route, SINCE, Service,
 };
+use redisraft_model::bridge::ToLinks;
 use redisraft_model::bridge::pairing::SharedPairing;
 use redisraft_model::bridge::receipts::SharedReceipts;
-use redisraft_model::bridge::ToLinks;
 use redisraft_model::status::{State, Status};
 use redisraft_net::{Forward, ForwardedSession};
 use std::rc::Rc;

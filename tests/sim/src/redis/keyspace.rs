@@ -1,6 +1,6 @@
 //! The commands with which a restore reads a dataset: the leader's, and that of the server which holds the past.
 
-use super::dataset::{fnv, Dataset, DUMP_FOOTER};
+use super::dataset::{DUMP_FOOTER, Dataset, fnv};
 use redisraft_resp::encode_command;
 use redisraft_text::glob;
 

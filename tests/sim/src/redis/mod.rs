@@ -31,7 +31,7 @@ mod slots;
 mod stream;
 mod subscriber;
 
-pub use commands::{read, slot_of, Reply, Request, Step, FIRST_TAGGED};
+pub use commands::{FIRST_TAGGED, Reply, Request, Step, read, slot_of};
 pub use dataset::Dataset;
 pub use receipts::nonce_of;
 pub use replica::Applied;

@@ -3,7 +3,7 @@
 use super::commands::Reply;
 use super::receipts::delimiter_of;
 use super::server::{Delivery, Server, Turn};
-use super::subscriber::{Subscriber, SUBSCRIBER};
+use super::subscriber::{SUBSCRIBER, Subscriber};
 use crate::coverage;
 use crate::random::Random;
 use redisraft_frontend::forwarding::OutputCopies;

@@ -1,12 +1,12 @@
 //! Models `redis/clients/forwarding/leader_side.rs` and `redis/admin/watches.rs`: what a server does for the nodes
 //! that forward to it, and for transactions that outlive its leadership.
 
-use super::commands::{keys_of, Reply, Request, Step, Watched};
+use super::commands::{Reply, Request, Step, Watched, keys_of};
 use super::output::client;
 use super::server::{Server, Turn};
 use crate::coverage;
 use redisraft_frontend::forwarding::{Arrival, Disconnect, LocalTransactions, SINCE};
-use redisraft_groups::call::{parse, Words};
+use redisraft_groups::call::{Words, parse};
 use redisraft_model::bridge::receipts::WatchQuestion;
 use redisraft_model::bridge::{Answer, RequestId, ToNode};
 use redisraft_model::effects::touched::name_of;

@@ -13,7 +13,7 @@ use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::shared_config::CheckedRights;
 use redisraft_model::status::Status;
-use redisraft_restore::auth::{RestoreAuth, Situation, Verdict, OWN};
+use redisraft_restore::auth::{OWN, RestoreAuth, Situation, Verdict};
 use redisraft_restore::stage::{Caller, Dataset, Stage, Written};
 use redisraft_restore::step::Step;
 use std::ffi::CStr;
@@ -144,7 +144,7 @@ impl LocalRedis for Local<'_> {
     fn write(&mut self, db: u32, _: Maxmemory, words: &[&[u8]]) -> Result<(), String> {
         match *words {
             [b"RESTORE", key, _, _, b"ABSTTL"] if self.master.dataset.dump_key(db, key).is_some() => {
-                return Err("BUSYKEY".into())
+                return Err("BUSYKEY".into());
             }
             _ => self.master.write(db, words),
         };

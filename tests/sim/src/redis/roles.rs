@@ -2,7 +2,7 @@
 
 use super::replica::Replica;
 use super::server::{Delivery, Role, Server, Turn};
-use super::subscriber::{Subscriber, SUBSCRIBER};
+use super::subscriber::{SUBSCRIBER, Subscriber};
 use crate::coverage;
 use crate::links::CaptureStage;
 use crate::process::RaftEvent;

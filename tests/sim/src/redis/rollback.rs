@@ -7,14 +7,14 @@
 //! Without the feature `rollbacks` each rollback is a reload.
 
 use super::commands::Master;
-use super::dataset::{Dataset, DUMP_FOOTER, LIST_DB, TEXT_DB};
+use super::dataset::{DUMP_FOOTER, Dataset, LIST_DB, TEXT_DB};
 use super::server::{Server, Turn};
 use crate::features::Feature;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::{coverage, trace};
-use redisraft_frontend::keyspace::key_states::StateReader;
 use redisraft_frontend::keyspace::Commands;
+use redisraft_frontend::keyspace::key_states::StateReader;
 use redisraft_model::bridge::{Bridge, Epoch};
 use redisraft_model::dataset::rollback::{Key, MAX_STATE_BYTES};
 use redisraft_resp::Reply;

@@ -1,9 +1,9 @@
 //! Models `redis/dataset/slices.rs`: the real code of `model/dataset/slices/` reads the model's dataset.
 
-use super::dataset::{fnv, Dataset, Item, Value as Content, MAP_DB};
+use super::dataset::{Dataset, Item, MAP_DB, Value as Content, fnv};
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
 use redisraft_model::dataset::slices::{
-    carry_out, Hasher, Keyspace, Kind, Order, Shape, Slice, Unread, Value,
+    Hasher, Keyspace, Kind, Order, Shape, Slice, Unread, Value, carry_out,
 };
 
 /// The steps of a slice, the time that it takes, and the buckets of a database.

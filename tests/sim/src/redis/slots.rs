@@ -1,15 +1,15 @@
 //! Models `redis/clients/slots/`: keeps the map, and carries out what the real check of a command's slot decides.
 
-use super::commands::{keys_of, Reply, Request, Step};
+use super::commands::{Reply, Request, Step, keys_of};
 use super::dataset::{Dataset, MAP_DB};
-use super::server::{Server, Turn, LEADER_WAIT_US};
+use super::server::{LEADER_WAIT_US, Server, Turn};
 use crate::coverage;
 use redisraft_frontend::clients::Clients;
 use redisraft_frontend::command_table::Known;
 use redisraft_frontend::gate::Shows;
-use redisraft_frontend::slots::check::{is_checked_on_arrival, Checker, Command, Layout, Stop};
+use redisraft_frontend::slots::check::{Checker, Command, Layout, Stop, is_checked_on_arrival};
 use redisraft_frontend::slots::span::Span;
-use redisraft_frontend::slots::{errors, Hidden, Map, KEY};
+use redisraft_frontend::slots::{Hidden, KEY, Map, errors};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::effects::touched::name_of;
 use redisraft_node::replication::moves;

@@ -7,8 +7,8 @@
 //! An operation may overlap a commit. If it writes a value, the log tells its era. Any other write is then of unknown
 //! outcome in each era that it overlaps, and a read is left out.
 
-use crate::history::{judge_bundle, History};
-use crate::redis::{read, Dataset, Reply, Step};
+use crate::history::{History, judge_bundle};
+use crate::redis::{Dataset, Reply, Step, read};
 use linearizability::{Event, Operation};
 use redisraft_groups::call::parse;
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ use super::{Order, Target};
 use crate::coverage;
 use crate::eviction::LASTING_MS;
 use crate::features::Feature;
-use crate::redis::dataset::{each_command, Dataset, LIST_DB, TEXT_DB};
+use crate::redis::dataset::{Dataset, LIST_DB, TEXT_DB, each_command};
 use crate::redis::keyspace::DATABASES;
 use crate::simulation::Simulation;
 use redisraft_consensus::Index;

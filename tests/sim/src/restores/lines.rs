@@ -1,8 +1,8 @@
 //! The connections of restores to servers. Each keeps its order. It breaks at a partition, at a crash, or by chance, and
 //! its last command may still arrive after that.
 
-use super::platform::Post;
 use super::Happening;
+use super::platform::Post;
 use crate::coverage;
 use crate::network::Host;
 use crate::redis::{Delivery, Reply, Request, Step};

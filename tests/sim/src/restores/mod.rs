@@ -35,8 +35,8 @@ use redisraft_model::shared_config::CheckedRights;
 use redisraft_restore::{Local, Recipe, Restorer, Site};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const USER: &[u8] = b"default";
 const PATTERNS: [&str; 5] = ["r:*", "[cl]:*", "*[02468]", "?:1*", "none"];

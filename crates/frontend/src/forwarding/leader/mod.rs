@@ -7,15 +7,15 @@ mod delimiters;
 mod oversized;
 mod receipts;
 
-use super::command::{is_for_scripts, is_queued_local, is_wrapped, may_write, stream_ids, Word};
-use super::host::{Effect, Fact, Handles, Host};
 use super::HAND_OVER;
+use super::command::{Word, is_for_scripts, is_queued_local, is_wrapped, may_write, stream_ids};
+use super::host::{Effect, Fact, Handles, Host};
 use crate::command_table::Class;
 use crate::dispatch::Admits;
 use crate::gate::Client;
 pub use delimiters::Arrival;
 use delimiters::Progress;
-use oversized::{has_too_many_words, LastWrite};
+use oversized::{LastWrite, has_too_many_words};
 use receipts::Issuer;
 pub(super) use receipts::LONG_BATCH_BYTES;
 use redisraft_model::limits::WHOLE_TURN_BYTES;

@@ -14,7 +14,7 @@ use crate::forwarding::output_copies::{self, Length, OutputCopies};
 use crate::gate::{Client, Socket};
 use redisraft_model::records::receipts::Writer;
 use redisraft_net::{Aside, Bounds, Delimiter, Framing, PoisonCommand, Tag};
-use redisraft_resp::{write_bulk, ReplyEnd};
+use redisraft_resp::{ReplyEnd, write_bulk};
 use std::ops::Range;
 
 /// Once the replies to a batch reach this size, the batch is cut before its next write, because the reply to a write

@@ -2,7 +2,7 @@
 //! counting subscribers and following a transaction's `SELECT`.
 
 use super::poison::PoisonEvidence;
-use super::script_cache::{hash_of, Hash, Script, ScriptCache, Use};
+use super::script_cache::{Hash, Script, ScriptCache, Use, hash_of};
 use super::selections::Selections;
 use super::subscribers;
 use super::wait::Wait;

@@ -12,8 +12,8 @@ use super::transaction::{Destination, Verb};
 use super::wait::{Interruption, Wait};
 use crate::command_table::Class;
 use crate::dispatch::unblock::Reason;
-use crate::forwarding::command::{encode, may_write, Encoder, SPOILER};
-use crate::forwarding::host::{is_on, Call, Disconnect, Effect, Fact, Handles, Host};
+use crate::forwarding::command::{Encoder, SPOILER, encode, may_write};
+use crate::forwarding::host::{Call, Disconnect, Effect, Fact, Handles, Host, is_on};
 use bytes::Bytes;
 use redisraft_consensus::Term;
 use redisraft_model::replies::errors::moved;
@@ -468,10 +468,10 @@ impl<H: Handles> Client<H> {
 
     /// Gives the client the reply to the command that has just left the pipeline.
     fn fill(&mut self, host: &mut impl Host<H>, mut place: ReplyPlace<H>, reply: &[u8]) {
-        if self.joined.len() + reply.len() >= MAX_JOINED_BYTES {
-            if let (ReplyPlace::Joined, Some(shared)) = (&place, first_placeholder(&self.pipeline)) {
-                place = host.reserve_before(shared).map_or(place, ReplyPlace::Reserved);
-            }
+        if self.joined.len() + reply.len() >= MAX_JOINED_BYTES
+            && let (ReplyPlace::Joined, Some(shared)) = (&place, first_placeholder(&self.pipeline))
+        {
+            place = host.reserve_before(shared).map_or(place, ReplyPlace::Reserved);
         }
         place.fill(host, self.id, &mut self.joined, reply);
         self.written_early_at = None;

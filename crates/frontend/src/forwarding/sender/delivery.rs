@@ -1,5 +1,6 @@
 //! Applies an outcome to a client: passes replies on, or prepares its commands to be sent again.
 
+use super::Sender;
 use super::catch_up::Held;
 use super::client::Client;
 use super::flow::Paused;
@@ -8,7 +9,6 @@ use super::pipeline::Refusal;
 use super::pool::Purpose;
 use super::sending::refusal;
 use super::transaction::Verb;
-use super::Sender;
 use crate::clients::tracking::keeps_up;
 use crate::forwarding::host::{Disconnect, Fact, Handles, Host};
 use bytes::Bytes;

@@ -49,8 +49,8 @@ pub(super) mod transaction;
 mod wait;
 mod withdrawal;
 
-use super::command::{is_wrapped, Encoder, Route};
-use super::host::{is_on, why_transaction_ends, Call, Disconnect, Effect, Fact, Handles, Host};
+use super::command::{Encoder, Route, is_wrapped};
+use super::host::{Call, Disconnect, Effect, Fact, Handles, Host, is_on, why_transaction_ends};
 use crate::command_table::{Class, Known};
 use attempts::MIN_PAUSE;
 use batch::ForwardedBatch;

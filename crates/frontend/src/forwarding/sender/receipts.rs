@@ -1,11 +1,11 @@
 //! Collects the receipts of a batch from the log. They give the batch's outcome if its connection is lost.
 
-use crate::forwarding::host::Disconnect;
 use crate::forwarding::HAND_OVER;
+use crate::forwarding::host::Disconnect;
 use bytes::Bytes;
 use redisraft_model::records::receipts::Receipt;
 use redisraft_net::{Aside, BatchName};
-use redisraft_resp::{parse_part, Part, ReplyEnd};
+use redisraft_resp::{Part, ReplyEnd, parse_part};
 use std::time::Duration;
 
 /// The connection of the batch has ended.
@@ -164,7 +164,7 @@ impl Receipts {
             match Aside::of(&answer, &nonce) {
                 // The leader has executed nothing from here on.
                 Some(Aside::Redirection(_) | Aside::Later) => {
-                    return Verdict { begun: 0, has_gap: false, ..verdict }
+                    return Verdict { begun: 0, has_gap: false, ..verdict };
                 }
                 Some(Aside::Note(words)) => verdict.answers.push((verdict.replies, Answer::Note(words))),
                 None => {

@@ -6,11 +6,11 @@
 //! A command that has waited for a key since before the last member's upgrade would have no receipt. The leader is asked to
 //! *recall* such commands: it sends them back, and they come again with a tag.
 
+use super::Sender;
 use super::batch::{ForwardedBatch, Part};
 use super::outcome::{Outcome, Replies};
 use super::receipts::{Answer, InDoubtBatch, Verdict};
 use super::sending::Target;
-use super::Sender;
 use crate::forwarding::command::encode;
 use crate::forwarding::host::{Disconnect, Effect, Fact, Handles, Host};
 use bytes::Bytes;
@@ -211,10 +211,10 @@ impl<H: Handles> Sender<H> {
             recovery.recalls = if waits { recovery.recalls - 1 } else { 0 };
             commands.extend((recovery.recalls > 0).then(|| encode(&[b"RAFT.FORWARD", b"RECALL"])));
         }
-        if !commands.is_empty() {
-            if let Some(number) = self.send_own(host, THIS_NODE, commands, &target, false) {
-                (self.recovery.closing, self.recovery.next_closing_at) = (number, now + CLOSING_PERIOD);
-            }
+        if !commands.is_empty()
+            && let Some(number) = self.send_own(host, THIS_NODE, commands, &target, false)
+        {
+            (self.recovery.closing, self.recovery.next_closing_at) = (number, now + CLOSING_PERIOD);
         }
     }
 }

@@ -6,7 +6,7 @@
 //! The index is the commit index that the former leader has told this node at that `WATCH`.
 
 use super::transaction::Verb;
-use crate::forwarding::command::{encode, words_of, SPOILER};
+use crate::forwarding::command::{SPOILER, encode, words_of};
 use bytes::Bytes;
 use redisraft_consensus::Index;
 use redisraft_net::ForwardedSession;

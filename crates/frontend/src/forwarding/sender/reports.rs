@@ -1,10 +1,10 @@
 //! Turns the raft thread's report on a batch into an outcome for each client of that batch.
 
+use super::Sender;
 use super::batch::{ForwardedBatch, Part, Share};
 use super::flow::Paused;
 use super::outcome::Outcome;
 use super::receipts::InDoubtBatch;
-use super::Sender;
 use crate::clients::reserved_connections::REFUSAL as FULL;
 use crate::forwarding::host::{Disconnect, Effect, Handles, Host};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl<H: Handles> Sender<H> {
             BatchOutcome::Replies(replies) => return self.on_replies(host, number, replies),
             BatchOutcome::Paused { size } => return self.on_paused(host, number, size),
             BatchOutcome::InDoubt { nonce, is_delimited } => {
-                return self.on_lost(host, number, InDoubtBatch { nonce, is_delimited, since: host.now() })
+                return self.on_lost(host, number, InDoubtBatch { nonce, is_delimited, since: host.now() });
             }
             BatchOutcome::Note(words) => {
                 let position = batch.answered();
@@ -54,11 +54,7 @@ impl<H: Handles> Sender<H> {
             BatchOutcome::Refused(reason) => {
                 let can_wait =
                     reason.starts_with(FULL) && self.connections.pool.note_full(connection, node, host.now());
-                if can_wait {
-                    Outcome::Full
-                } else {
-                    Outcome::Refused(reason)
-                }
+                if can_wait { Outcome::Full } else { Outcome::Refused(reason) }
             }
             BatchOutcome::NotSent(reason) => {
                 log::debug!("forwarded batch {number} did not reach the leader: {reason}");

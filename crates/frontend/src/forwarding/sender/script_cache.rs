@@ -13,7 +13,7 @@ use crate::forwarding::command::encode;
 use crate::scripts::hides_writes;
 use bytes::Bytes;
 use redisraft_consensus::Term;
-use redisraft_resp::{parse_part, Part};
+use redisraft_resp::{Part, parse_part};
 use std::collections::{BTreeMap, HashMap};
 
 /// The limit for scripts that came only by `EVAL`, as in the cache of Redis since 7.4.

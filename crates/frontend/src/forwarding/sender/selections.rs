@@ -8,7 +8,7 @@
 //!   that batch, and the connection's next batch begins with a handshake (`net/forwarding/session.rs`).
 
 use crate::forwarding::host::{Disconnect, Effect, Fact, Handles, Host};
-use redisraft_resp::{parse_part, Part, ReplyEnd};
+use redisraft_resp::{Part, ReplyEnd, parse_part};
 use redisraft_text::number;
 
 /// The `SELECT`s of a transaction that may change its client's database, each with its position among the queued

@@ -3,6 +3,7 @@
 //! Commands that no leader has executed are sent again until `leader-wait-ms` is over. A node that begins to lead sends the
 //! remaining commands to its own server in the same way.
 
+use super::Sender;
 use super::attempts::Leader;
 use super::batch::ForwardedBatch;
 use super::client::Client;
@@ -12,9 +13,8 @@ use super::pool::Purpose;
 use super::receipts::Receipts;
 use super::sentinel_pause::SentinelPause;
 use super::sharing::{FULL_BATCH_COMMANDS, MAX_SHARED_CUTS, MAX_SHARED_LOSSES};
-use super::Sender;
 use crate::dispatch::routing::{leader_elsewhere, redirection};
-use crate::forwarding::host::{is_on, Disconnect, Effect, Fact, Handles, Host};
+use crate::forwarding::host::{Disconnect, Effect, Fact, Handles, Host, is_on};
 use bytes::Bytes;
 use redisraft_consensus::Term;
 use redisraft_model::bridge::ToLinks;

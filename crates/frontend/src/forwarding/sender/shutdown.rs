@@ -1,7 +1,7 @@
 //! Ends forwarding before this node stops, so that the leader executes no command whose reply is not passed on (P5).
 
-use super::transaction::Verb;
 use super::Sender;
+use super::transaction::Verb;
 use crate::command_table::Class;
 use crate::forwarding::host::{Effect, Handles, Host};
 use redisraft_model::bridge::ToLinks;

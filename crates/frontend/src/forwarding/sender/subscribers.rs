@@ -1,6 +1,6 @@
 //! The reply to a forwarded `PUBLISH` also counts the subscribers of this node, who get the message from the log.
 
-use redisraft_resp::{parse_part, Part, ReplyEnd};
+use redisraft_resp::{Part, ReplyEnd, parse_part};
 
 /// Adds `more` to an integer reply, or to the element at `position` of a reply to `EXEC`. Returns `None` if there is no
 /// integer there.

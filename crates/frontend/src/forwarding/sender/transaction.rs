@@ -5,7 +5,7 @@
 use super::selections::Selections;
 use crate::command_table::Class;
 use crate::forwarding::command::{can_be_queued, is_for_scripts};
-use redisraft_net::{selected_database, ForwardedSession};
+use redisraft_net::{ForwardedSession, selected_database};
 use std::rc::Rc;
 
 /// The kinds of command that forwarding tells apart.
@@ -127,7 +127,7 @@ impl Transaction {
         let refusal = match verb {
             Verb::Discard => None,
             Verb::Exec if self.is_spoiled || forwarded_session != begun_as => {
-                return Destination::Abort(begun_as)
+                return Destination::Abort(begun_as);
             }
             _ if forwarded_session != begun_as => {
                 Some("ERR the database cannot change in a transaction that another node executes".to_string())

@@ -5,13 +5,13 @@
 //! `CLIENT UNBLOCK`, this node hangs up: the leader then drops the pop or has already answered it. The caller of
 //! `CLIENT UNBLOCK` waits meanwhile, and gets 0 if the pop has won.
 
+use super::Sender;
 use super::outcome::Outcome;
 use super::recovery::GRACE;
 use super::reply_place::ReplyPlace;
 use super::sending::Target;
 use super::transaction::Verb;
 use super::wait::Interruption;
-use super::Sender;
 use crate::dispatch::unblock::Unblock;
 use crate::forwarding::host::{Disconnect, Effect, Handles, Host};
 use redisraft_model::bridge::ToLinks;

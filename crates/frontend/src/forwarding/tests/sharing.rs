@@ -1,6 +1,6 @@
 //! Clients that share batches and connections, and what keeps one of them from harming the others.
 
-use super::receipts::{in_doubt, NAME};
+use super::receipts::{NAME, in_doubt};
 use super::*;
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::replies::errors::STOPPED_LEADER;

@@ -6,11 +6,11 @@ mod outlet;
 mod subscribers;
 
 use super::*;
-use redisraft_model::bridge::{ToNode, ToRaft, FINAL_SEQUENCE};
-use redisraft_model::effects::touched::{name_of, Words};
+use redisraft_model::bridge::{FINAL_SEQUENCE, ToNode, ToRaft};
+use redisraft_model::effects::touched::{Words, name_of};
 use std::collections::BTreeMap;
-use std::sync::mpsc::{channel, Receiver, Sender};
 use std::sync::Mutex;
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 const EPOCH: Epoch = 3;
 const SMALL: Limits = Limits { per_client: 8, held: 10, unread: 20, least: 1, uncommitted: 25 };
@@ -107,11 +107,7 @@ impl Bench {
             let count = bytes.len().min(self.room);
             self.room -= count;
             *self.sent.entry(socket).or_default() += std::str::from_utf8(&bytes[..count]).unwrap();
-            if count == 0 {
-                Sent::Full
-            } else {
-                Sent::Bytes(count)
-            }
+            if count == 0 { Sent::Full } else { Sent::Bytes(count) }
         };
         while let Some(mut parcel) = self.gate.next_parcel() {
             parcel.send(&mut send);

@@ -16,9 +16,9 @@
 //! | is blocked on keys | the end of its wait, unless [`Checker::serves`] them |
 //! | is postponed by a pause, or is running in another module | the fence, which waits until the command has run |
 
+use super::Standing;
 use super::rules::{Breach, Rule};
 use super::span::Span;
-use super::Standing;
 use crate::clients::{Client, Clients, Transaction};
 use crate::command_table::{Class, Known, Step};
 use redisraft_model::settings::SlotRules;

@@ -5,10 +5,10 @@
 //! with the point's name. So a repeated command continues with the same point, and recognizes the clusters that were
 //! restored from that point.
 
-use super::plan::{check_one_owner, share, Candidate, Contents, Plan};
+use super::plan::{Candidate, Contents, Plan, check_one_owner, share};
 use super::{Forming, Named};
 use crate::workers::random_name;
-use redisraft_model::records::restore_point::{PointName, RestorePoint, LEFT_OUT, MAXMEMORY_NOTE};
+use redisraft_model::records::restore_point::{LEFT_OUT, MAXMEMORY_NOTE, PointName, RestorePoint};
 use redisraft_resp::Reply;
 use std::sync::mpsc::channel;
 

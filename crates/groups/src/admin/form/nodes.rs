@@ -1,14 +1,14 @@
 //! The calls of `FORM` at the named nodes. Blocking.
 
-use super::plan::Candidate;
 use super::Named;
-use crate::call::{bulks, error_of, first, parse, CallResult, To};
+use super::plan::Candidate;
+use crate::call::{CallResult, To, bulks, error_of, first, parse};
 use crate::client::GroupClient;
 use crate::step::{FormStep, Step};
 use crate::workers::GroupWorkers;
 use redisraft_frontend::slots::Slots;
 use redisraft_net::client::{
-    retry, CallError, Cause, Client, ErrorCode, RetryPolicy, SystemClock, Transport,
+    CallError, Cause, Client, ErrorCode, RetryPolicy, SystemClock, Transport, retry,
 };
 use redisraft_resp::Reply;
 use std::time::{Duration, Instant};

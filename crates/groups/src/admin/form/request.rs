@@ -1,9 +1,9 @@
 //! Parses the arguments of `RAFT.GROUP FORM`.
 
-use super::plan::{check_one_owner, shown};
 use super::FromBackups;
-use crate::admin::{name_of, usage, Arguments};
-use redisraft_frontend::slots::{Slots, MAX_GROUPS};
+use super::plan::{check_one_owner, shown};
+use crate::admin::{Arguments, name_of, usage};
+use redisraft_frontend::slots::{MAX_GROUPS, Slots};
 use redisraft_model::cluster::address::without_password;
 use redisraft_text::{check_path_length, echo};
 use std::fmt;
@@ -84,8 +84,8 @@ impl FormRequest {
             // The error does not quote the URL, because a URL may contain a password.
             (b"FROM", _, Some(path)) if path.contains("://") => {
                 return Err(
-                    "FROM takes a path on the nodes' machines, not a URL: download the backups first".into()
-                )
+                    "FROM takes a path on the nodes' machines, not a URL: download the backups first".into(),
+                );
             }
             (b"FROM", Origin::Nodes, Some(path)) => {
                 check_path_length(words[0])?;

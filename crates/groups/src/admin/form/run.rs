@@ -2,11 +2,11 @@
 
 use super::backups::FindPoint;
 use super::nodes::Nodes;
-use super::plan::{shown, Candidate, Contents, Plan};
+use super::plan::{Candidate, Contents, Plan, shown};
 use super::{FormRequest, Named, Origin};
 use crate::step::FormStep;
 use crate::takeover::Access;
-use crate::workers::{random_name, GroupWorkers};
+use crate::workers::{GroupWorkers, random_name};
 use redisraft_frontend::slots::Slots;
 
 /// One running `FORM` command.

@@ -1,8 +1,8 @@
 //! `FORM .. TAKEOVER`: `groups/takeover/` founds the clusters, which then become groups as restored clusters do.
 
+use super::Forming;
 use super::nodes::Nodes;
 use super::plan::Plan;
-use super::Forming;
 use crate::takeover::{self, Access, Taken, WATCH_MINUTES};
 use crate::workers::random_name;
 use redisraft_model::time::clock;

@@ -1,6 +1,6 @@
 //! The advice for a server outside a cluster, and for a cluster without a leader.
 
-use super::{step, Advice, Step};
+use super::{Advice, Step, step};
 use crate::status::outage::Outage;
 use redisraft_model::cluster::address;
 use redisraft_model::status::State;
@@ -14,7 +14,10 @@ impl Advice<'_> {
         let last = match overview.outage() {
             None if overview.members.is_empty() => return self.outside_cluster(),
             None => (self.is_paused && overview.status.is_master()).then(|| {
-                step("CLIENT PAUSE holds clients up at the leader. To end the pause:", [self.own_cli("CLIENT UNPAUSE")])
+                step(
+                    "CLIENT PAUSE holds clients up at the leader. To end the pause:",
+                    [self.own_cli("CLIENT UNPAUSE")],
+                )
             }),
             Some(Outage::Cloned) => return vec![self.as_clone()],
             Some(Outage::Moved) => return self.after_move(),
@@ -42,8 +45,7 @@ impl Advice<'_> {
              restart the server.",
             self.log_directory.display()
         );
-        let ask_members =
-            "A node can join only a cluster that has a leader. A member that still has its log says what \
+        let ask_members = "A node can join only a cluster that has a leader. A member that still has its log says what \
                            to do, so ask the other nodes for RAFT.STATUS. Members without a leader may also let a \
                            join time out.";
         let all_lost = "If no node has a log any more, put a copy of the backups on one host, and send its node \
@@ -83,8 +85,14 @@ impl Advice<'_> {
                  address of each member. No data is lost:",
                 [self.own_cli(&format!("RAFT.CLUSTER RELOCATE {addresses}"))],
             ),
-            step("If only this node has moved, start the others and open the ports for peers. That is enough.", []),
-            step("If this is a copy of a cluster that still runs, do NOT relocate it: follow docs/copies.md", []),
+            step(
+                "If only this node has moved, start the others and open the ports for peers. That is enough.",
+                [],
+            ),
+            step(
+                "If this is a copy of a cluster that still runs, do NOT relocate it: follow docs/copies.md",
+                [],
+            ),
         ]
     }
 

@@ -1,8 +1,8 @@
 //! The advice for one member that is not ready, or would refuse clients.
 
-use super::{cli, step, Advice, Step};
-use crate::status::condition::Condition;
+use super::{Advice, Step, cli, step};
 use crate::status::AssessedMember;
+use crate::status::condition::Condition;
 use redisraft_model::status::health::Problem;
 use redisraft_model::status::preflight::Ineligibility;
 use redisraft_model::status::unanswered::Unanswered;
@@ -63,7 +63,9 @@ impl Advice<'_> {
                 [self.cli(addr, "RAFT.STATUS")],
             ),
             Some(DialFault::OtherNode) => step(
-                format!("Check the name, raft.addr and the log directory of {addr}. This shows who runs there:"),
+                format!(
+                    "Check the name, raft.addr and the log directory of {addr}. This shows who runs there:"
+                ),
                 [self.cli(addr, "RAFT.STATUS")],
             ),
             Some(DialFault::OtherSecret) => step(
@@ -80,9 +82,10 @@ impl Advice<'_> {
                 ),
                 [],
             ),
-            Some(DialFault::UnknownName) => {
-                step(format!("Make the name in {dialled_addr} resolve on this host ({error}). To test it:"), [ping(dialled_addr)])
-            }
+            Some(DialFault::UnknownName) => step(
+                format!("Make the name in {dialled_addr} resolve on this host ({error}). To test it:"),
+                [ping(dialled_addr)],
+            ),
             None if *connection == Connection::Connected => step(
                 format!(
                     "The connection to {addr} is open, but silent. If this command hangs, resume or restart that process \
@@ -110,7 +113,9 @@ impl Advice<'_> {
 
     fn for_empty(&self, member: &MemberStatus) -> Vec<Step> {
         let addr = &member.addr;
-        let put_back = format!("If the log of {addr} still exists, as on a disk that is not mounted, put it back and restart that node.");
+        let put_back = format!(
+            "If the log of {addr} still exists, as on a disk that is not mounted, put it back and restart that node."
+        );
         let Some(leader) = self.overview.status.leader() else {
             return vec![step(
                 format!("{put_back} Otherwise it can be replaced once there is a leader."),
@@ -141,17 +146,19 @@ impl Advice<'_> {
             Problem::NoLeader => return None,
             Problem::Executing => return Some(self.for_lag(addr)),
             Problem::Cloned => ("stop the server, and follow docs/copies.md", &[]),
-            Problem::Trouble => {
-                ("read the server's log. Restart it with the version, modules, settings and memory of the others.", &[])
-            }
+            Problem::Trouble => (
+                "read the server's log. Restart it with the version, modules, settings and memory of the others.",
+                &[],
+            ),
             Problem::DiskStalled => (
                 "the log's disk is full, hangs, or is no longer mounted: see df -h, iostat -x 1 and the server's log. \
                  The node resumes by itself. Make room before any restart, and delete no file of the log.",
                 &[],
             ),
-            Problem::DiskFull => {
-                ("make room on the log's disk, but delete no file of the log. The node resumes without a restart.", &[])
-            }
+            Problem::DiskFull => (
+                "make room on the log's disk, but delete no file of the log. The node resumes without a restart.",
+                &[],
+            ),
             Problem::Repairing => (
                 "the log is repaired from the other members. Start them all, and remove none meanwhile. If no other \
                  member has the entries, see docs/raftlog-tool.md#repair",
@@ -162,9 +169,10 @@ impl Advice<'_> {
                  it, which loses no answered write. Otherwise end the script, or look the command up afterwards:",
                 &["SCRIPT KILL", "SLOWLOG GET 3"],
             ),
-            Problem::DatasetDiffers => {
-                ("wait until the node has loaded the majority's dataset. If this recurs, test the host's memory.", &[])
-            }
+            Problem::DatasetDiffers => (
+                "wait until the node has loaded the majority's dataset. If this recurs, test the host's memory.",
+                &[],
+            ),
             Problem::SelfTestFailed => (
                 "use a server of docs/compatibility.md. If the failed step is 'connection', raise maxclients or correct \
                  tls-client-cert-file instead. This names the step:",
@@ -183,11 +191,15 @@ impl Advice<'_> {
             Unanswered::Paused if self.overview.status.is_master() => return None,
             Unanswered::Paused => step("To end the pause at the leader:", [self.cli(addr, "CLIENT UNPAUSE")]),
             Unanswered::Forwarded(_) => step(
-                format!("Open the way from {addr} to the leader's port for clients. On the host of {addr}, this must answer:"),
+                format!(
+                    "Open the way from {addr} to the leader's port for clients. On the host of {addr}, this must answer:"
+                ),
                 [self.cli(leader, "PING")],
             ),
             Unanswered::Held | Unanswered::Writes | Unanswered::Other => step(
-                format!("Read the end of the log of {addr}, and check the voters' disks. This shows their times:"),
+                format!(
+                    "Read the end of the log of {addr}, and check the voters' disks. This shows their times:"
+                ),
                 [self.cli(addr, "RAFT.STATUS LATENCY")],
             ),
         })

@@ -6,12 +6,12 @@
 mod cluster;
 mod members;
 
+use super::Overview;
 use super::map::{map, text};
 use super::table::wrapped;
-use super::Overview;
 use redisraft_model::cluster::address::{self, HostPort};
 use redisraft_model::replies::errors::GATEWAY;
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::settings::Settings;
 use redisraft_model::status::{GatewayStatus, NearMember};
 use std::path::Path;
@@ -75,8 +75,7 @@ pub fn at_gateway(gateway: &GatewayStatus, settings: &Settings, own: Result<(), 
     if let Err(reason) = own {
         error += &format!(". This gateway does not serve: {reason}");
         if gateway.member.is_empty() && !gateway.blocker.is_empty() && !gateway.must_restart {
-            error +=
-                ". If the members have new addresses, run CONFIG SET raft.seeds HOST:PORT,HOST:PORT here, and correct its configuration file";
+            error += ". If the members have new addresses, run CONFIG SET raft.seeds HOST:PORT,HOST:PORT here, and correct its configuration file";
         }
     }
     error

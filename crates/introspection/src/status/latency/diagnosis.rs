@@ -3,12 +3,12 @@
 //! A voter's *path* is its round trip from the leader plus its sync. A commit takes as long as the slowest path of the
 //! fastest majority, so one slow disk of three delays nobody, even at the leader.
 
-use super::{sentences, MIN_THRESHOLD_US, RECENT_SECS};
-use crate::status::failure_tolerance::{majority, Contribution};
+use super::{MIN_THRESHOLD_US, RECENT_SECS, sentences};
+use crate::status::failure_tolerance::{Contribution, majority};
 use crate::status::{AssessedMember, Overview};
 use redisraft_consensus::NodeId;
-use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
 use redisraft_model::status::MemberStatus;
+use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
 use std::collections::BTreeSet;
 
 /// A single fork or command is reported if it takes at least this many times the threshold.

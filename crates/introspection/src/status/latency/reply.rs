@@ -1,11 +1,11 @@
 //! What `RAFT.STATUS` says about the time of a write.
 
-use super::diagnosis::{findings, timings_of, Finding, Impact};
+use super::diagnosis::{Finding, Impact, findings, timings_of};
 use super::time;
 use crate::status::map::{map, number};
-use crate::status::table::{aligned, wrapped, UNKNOWN};
+use crate::status::table::{UNKNOWN, aligned, wrapped};
 use crate::status::{AssessedMember, Overview};
-use redisraft_model::replies::tree::{bulk, Tree};
+use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::status::timings::{Timing, Timings};
 
 const HEADINGS: [&str; 6] = ["NODE", "DISK SYNC", "ROUND TRIP", "MAIN THREAD", "CPU WAIT", "FORK"];

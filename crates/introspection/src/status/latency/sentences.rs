@@ -1,9 +1,9 @@
 //! The wording of each finding: what is slow, who waits, and where to look next.
 
-use super::diagnosis::{Cause, Part, LOSS_PERCENT};
+use super::diagnosis::{Cause, LOSS_PERCENT, Part};
 use super::time;
-use redisraft_model::status::timings::{Pause, Timing, Work};
 use redisraft_model::status::MemberStatus;
+use redisraft_model::status::timings::{Pause, Timing, Work};
 
 /// `ends` are the members at both ends of the links among `parts`.
 pub(super) fn slow_commits<'s>(parts: &[Part], ends: impl Iterator<Item = &'s MemberStatus>) -> String {

@@ -1,12 +1,12 @@
 //! Feeds seconds of measurements to the windows of a cluster, and reads the diagnosis.
 
-use super::diagnosis::{findings, Finding};
+use super::diagnosis::{Finding, findings};
 use super::slowlog::SlowLog;
 use super::watch::Watch;
-use super::window::{Second, Window, SECOND_US};
-use super::{reply, MIN_THRESHOLD_US};
-use crate::status::tests::sound;
+use super::window::{SECOND_US, Second, Window};
+use super::{MIN_THRESHOLD_US, reply};
 use crate::status::Overview;
+use crate::status::tests::sound;
 use log::Level;
 use redisraft_model::bridge::meters::Reading;
 use redisraft_model::replies::tree::Tree;

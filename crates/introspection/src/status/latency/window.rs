@@ -6,7 +6,7 @@
 use super::RECENT_SECS;
 use redisraft_consensus::NodeId;
 use redisraft_model::bridge::meters::Reading;
-use redisraft_model::status::timings::{Pause, Timing, Timings, Work, MAX_PAUSES, MAX_ROUND_TRIPS};
+use redisraft_model::status::timings::{MAX_PAUSES, MAX_ROUND_TRIPS, Pause, Timing, Timings, Work};
 use std::collections::VecDeque;
 
 pub const SECOND_US: u64 = 1_000_000;

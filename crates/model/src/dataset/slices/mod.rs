@@ -24,7 +24,7 @@ mod tests;
 mod walking;
 
 pub use items::*;
-pub use reading::{read_given, Hasher};
+pub use reading::{Hasher, read_given};
 pub use walking::read_next;
 
 /// The leader ends a slice after this time. The part that it has begun may add as much again.

@@ -1,8 +1,8 @@
 //! Computes the digest of one part of a value, with a bounded effort, and in the same way on all nodes.
 
-use super::items::{decode_items, encode_items, Item, ItemDigest, Part, Readout, Slice};
-use super::{Keyspace, Kind, Shape, Value, PART_BYTES};
-use crc_fast::{checksum, CrcAlgorithm};
+use super::items::{Item, ItemDigest, Part, Readout, Slice, decode_items, encode_items};
+use super::{Keyspace, Kind, PART_BYTES, Shape, Value};
+use crc_fast::{CrcAlgorithm, checksum};
 
 /// The most elements in a part of a list or a stream.
 const PART_ELEMENTS: u64 = 256;

@@ -1,8 +1,8 @@
 //! Walks over the leader's dataset, and cuts it into slices. Each step is short, and the dataset changes between slices.
 
-use super::items::{key_name, Item, ItemDigest, LongValue, Part, Rest, Scan, Slice, Walk};
-use super::reading::{read, with_readers, Read, NAME_BYTES, SHORT_MEMBERS};
-use super::{Keyspace, Kind, Shape, Value, PART_BYTES};
+use super::items::{Item, ItemDigest, LongValue, Part, Rest, Scan, Slice, Walk, key_name};
+use super::reading::{NAME_BYTES, Read, SHORT_MEMBERS, read, with_readers};
+use super::{Keyspace, Kind, PART_BYTES, Shape, Value};
 
 /// A slice ends after so many bytes of names.
 const SLICE_BYTES: usize = 128 << 10;

@@ -33,7 +33,7 @@ use crate::frames::{SliceFrame, SliceId};
 use redisraft_consensus::{Index, NodeId, Position};
 use redisraft_model::bridge::{Epoch, ToMain};
 use redisraft_model::dataset::digest::Digest;
-use redisraft_model::dataset::slices::{encode_items, Item, Part, Readout, Slice, Unread};
+use redisraft_model::dataset::slices::{Item, Part, Readout, Slice, Unread, encode_items};
 use redisraft_model::server::version::Server;
 use redisraft_model::status::SliceStatus;
 use round::{Purpose, Readouts, Round};

@@ -1,13 +1,13 @@
 //! One round over the leader's keys: which slice comes next, and what follows from the nodes' readouts.
 
-use super::{Effect, View, INQUIRY_US};
+use super::{Effect, INQUIRY_US, View};
 use crate::frames::{SliceFrame, SliceId};
-use crate::repair::datasets::{judge, Known};
+use crate::repair::datasets::{Known, judge};
 use bytes::Bytes;
 use redisraft_consensus::NodeId;
 use redisraft_model::dataset::digest::DIGEST_BYTES;
 use redisraft_model::dataset::slices::{
-    encode_items, key_name, Item, ItemDigest, Order, Part, Readout, Slice, Walk,
+    Item, ItemDigest, Order, Part, Readout, Slice, Walk, encode_items, key_name,
 };
 use redisraft_model::status::SliceStatus;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +101,7 @@ impl Readouts {
         let how = match (self.seen(node, at), self.seen(other, at)) {
             (seen, expected) if seen == expected => return None,
             (ItemDigest::Value(keys), ItemDigest::Value(expected)) if *part == Part::Size => {
-                return Some(format!("database {database} has {keys} keys in place of {expected}"))
+                return Some(format!("database {database} has {keys} keys in place of {expected}"));
             }
             (ItemDigest::Missing, _) => "missing",
             (_, ItemDigest::Missing) => "extra",

@@ -2,7 +2,7 @@
 
 use super::*;
 use redisraft_model::dataset::slices::sample::{Content, Keys};
-use redisraft_model::dataset::slices::{carry_out, read_given, ItemDigest, Order};
+use redisraft_model::dataset::slices::{ItemDigest, Order, carry_out, read_given};
 
 const SECOND_US: u64 = 1_000_000;
 const SLICE_US: u64 = 500;

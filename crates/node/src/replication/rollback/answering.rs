@@ -77,7 +77,7 @@ impl Answering {
             self.waiting.remove(&asker); // it has repeated this request
             match (at, states) {
                 (Some(at), Some(Ok(states))) => {
-                    return Some(Effect::Send(asker, RollbackFrame::States { at, states }))
+                    return Some(Effect::Send(asker, RollbackFrame::States { at, states }));
                 }
                 (_, Some(Err(Unread::Refused(reason)))) => return Some(refusal(asker, reason)),
                 _ => {}

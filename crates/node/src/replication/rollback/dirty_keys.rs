@@ -4,7 +4,7 @@ use bytes::Bytes;
 use redisraft_model::dataset::rollback::{Key, MAX_ASKED_KEYS};
 use redisraft_model::effects::access::{self, Access, Name};
 use redisraft_model::records::implicit_deletions;
-use redisraft_resp::{effects, encode_command, Effect};
+use redisraft_resp::{Effect, effects, encode_command};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use super::dirty_keys::MAX_KEYS;
 use super::*;
 use crate::frames::RollbackFrame;
 use redisraft_model::bridge::ToMain;
-use redisraft_model::dataset::rollback::{Unread, MAX_ASKED_KEYS};
+use redisraft_model::dataset::rollback::{MAX_ASKED_KEYS, Unread};
 use redisraft_model::records::timestamp::sample::entry;
 
 const LEADER: NodeId = 2;

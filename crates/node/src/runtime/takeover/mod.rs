@@ -6,9 +6,9 @@
 
 mod tail;
 
+use super::Runtime;
 use super::snapshots::Worker;
 use super::start::{self, first_draft};
-use super::Runtime;
 use crate::limits::MAX_UNWRITTEN_BYTES;
 use crate::snapshots::dump_name;
 use crate::{Fatal, World};
@@ -22,8 +22,8 @@ use redisraft_storage::snapshot::{Done, Draft, Job, Store};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tail::Tail;
 pub use tail::HELLO_CHANNEL;
+use tail::Tail;
 
 /// Its prefix makes it move with the log when that is set aside.
 const UNFINISHED: &str = "snapshot-unfinished";

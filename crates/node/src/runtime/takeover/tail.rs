@@ -73,12 +73,13 @@ fn examine(payload: &[u8], report: &mut Report) -> Result<(), String> {
         if effect.is("cluster") {
             return Err("slots of the source have begun to migrate: ask again when that has ended".into());
         }
-        if effect.is("publish") && word(1) == HELLO_CHANNEL.as_bytes() {
-            if let Some(master) = master_of(word(2)) {
-                report.hellos += 1;
-                if report.masters.len() < MAX_MASTERS {
-                    report.masters.insert(master);
-                }
+        if effect.is("publish")
+            && word(1) == HELLO_CHANNEL.as_bytes()
+            && let Some(master) = master_of(word(2))
+        {
+            report.hellos += 1;
+            if report.masters.len() < MAX_MASTERS {
+                report.masters.insert(master);
             }
         }
     }
@@ -111,7 +112,7 @@ fn master_of(hello: &[u8]) -> Option<(String, u16)> {
     let fields: Vec<&str> = std::str::from_utf8(hello).ok()?.split(',').collect();
     let [_, _, _, _, _, host, port, _] = fields[..] else { return None };
     let is_host = host.len() <= 255 && host.bytes().all(|byte| byte.is_ascii_graphic());
-    Some((host.to_string(), port.parse().ok()?)).filter(|_| is_host)
+    is_host.then_some((host.to_string(), port.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 
 use std::io;
 
-use super::{DiskFile, BLOCK_BYTES};
+use super::{BLOCK_BYTES, DiskFile};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{openat, renameat, AtFlags, Flock, FlockArg, OFlag, AT_FDCWD};
-use nix::sys::stat::{self, fstatat, mkdirat, SFlag};
-use nix::unistd::{unlinkat, UnlinkatFlags};
+use nix::fcntl::{AT_FDCWD, AtFlags, Flock, FlockArg, OFlag, openat, renameat};
+use nix::sys::stat::{self, SFlag, fstatat, mkdirat};
+use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use super::{FileHandle, Guard, Mode, SystemFile, BLOCK_BYTES};
+use super::{BLOCK_BYTES, FileHandle, Guard, Mode, SystemFile};
 
 /// A path, and the directory at which it begins unless it is absolute.
 #[derive(Clone, Copy)]

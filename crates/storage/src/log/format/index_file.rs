@@ -17,9 +17,9 @@
 
 use std::path::Path;
 
-use super::record::{get_u32, get_u64, record_bytes, RecordHeader, RecordType};
-use super::segment::{crc_around, temporary_path, FORMAT_VERSION};
-use crate::log::disk::{bad_blocks, Disk, FileHandle, Mode};
+use super::record::{RecordHeader, RecordType, get_u32, get_u64, record_bytes};
+use super::segment::{FORMAT_VERSION, crc_around, temporary_path};
+use crate::log::disk::{Disk, FileHandle, Mode, bad_blocks};
 use crate::log::error::LogError;
 
 pub const INDEX_HEADER_BYTES: usize = 32;

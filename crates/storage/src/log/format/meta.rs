@@ -13,11 +13,11 @@
 use std::path::Path;
 
 use super::record::{get_u32, get_u64};
-use super::segment::{crc_around, parse_file_name, FileName, Owner, BLOCK_BYTES, FORMAT_VERSION};
+use super::segment::{BLOCK_BYTES, FORMAT_VERSION, FileName, Owner, crc_around, parse_file_name};
 use crate::limits::SECRET_BYTES;
-use crate::log::disk::{bad_blocks, Disk, DiskFile, FileHandle, Mode};
-use crate::log::error::LogError;
 use crate::log::HardState;
+use crate::log::disk::{Disk, DiskFile, FileHandle, Mode, bad_blocks};
+use crate::log::error::LogError;
 
 pub const META_NAME: &str = "META";
 const META_MAGIC: [u8; 8] = *b"RRAFTMET";
@@ -126,8 +126,8 @@ fn belongs_in(block: usize, meta: &Meta) -> bool {
 /// generation are damaged.
 pub fn choose(path: &Path, bytes: &[u8; META_BYTES]) -> Result<MetaRead, LogError> {
     let mut copies = Vec::with_capacity(COPIES);
-    for (block, bytes) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
-        match Meta::decode(bytes.try_into().expect("one block")) {
+    for (block, bytes) in bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
+        match Meta::decode(bytes) {
             // A copy of the other parity is a misdirected write, which has destroyed the copy that belongs here.
             CopyState::Valid(meta) => copies.push(Some(*meta).filter(|meta| belongs_in(block, meta))),
             CopyState::Invalid => copies.push(None),
@@ -138,7 +138,7 @@ pub fn choose(path: &Path, bytes: &[u8; META_BYTES]) -> Result<MetaRead, LogErro
                     what: "META version",
                     found: u64::from(version),
                     known: u64::from(FORMAT_VERSION),
-                })
+                });
             }
         }
     }

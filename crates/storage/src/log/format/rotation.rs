@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::record::get_u32;
 use super::segment::{crc_around, temporary_path};
-use crate::limits::{Secret, SECRET_BYTES};
+use crate::limits::{SECRET_BYTES, Secret};
 use crate::log::disk::{Disk, Mode};
 use crate::log::error::LogError;
 

@@ -35,7 +35,7 @@ use super::window::Window;
 use crate::log::error::LogError;
 use crate::log::format::index_file::{self, IndexEntry};
 use crate::log::format::record::*;
-use crate::log::format::segment::{HeaderState, SegmentHeader, SEGMENT_HEADER_BYTES};
+use crate::log::format::segment::{HeaderState, SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// Most generations of META and most terms that are tried for one record.
 const MAX_TRIES: u64 = 1 << 16;

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::log::error::CorruptEntry;
 use crate::log::format::index_file::IndexEntry;
 use crate::log::format::record::{
-    encode_record, record_bytes, Entry, Kind, Place, RecordHeader, RecordType, BATCH_START, HEADER_BYTES,
+    BATCH_START, Entry, HEADER_BYTES, Kind, Place, RecordHeader, RecordType, encode_record, record_bytes,
 };
 
 /// A corrupt entry, with the values that its replacement must match.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::identify::Rewrite;
 use super::lost::Lost;
-use super::scan::{find_own_record, own_record_at, Behind, Record};
+use super::scan::{Behind, Record, find_own_record, own_record_at};
 use super::sequence::Sequence;
 use super::walk::Walk;
 use super::window::Window;
@@ -16,7 +16,7 @@ use crate::log::disk::{Disk, Mode, SystemDisk};
 use crate::log::error::{CorruptEntry, LogError};
 use crate::log::format::index_file;
 use crate::log::format::meta::{self, Meta};
-use crate::log::format::record::{RecordHeader, RecordType, HEADER_BYTES};
+use crate::log::format::record::{HEADER_BYTES, RecordHeader, RecordType};
 use crate::log::format::segment::*;
 
 /// A lost write may have held a segment's header and its first records. Records of later writes are searched for up to

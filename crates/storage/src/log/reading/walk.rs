@@ -10,7 +10,7 @@ use super::window::Window;
 use crate::log::error::{CorruptEntry, LogError};
 use crate::log::format::index_file::{self, Comparison, IndexEntry};
 use crate::log::format::meta::{self, META_NAME};
-use crate::log::format::record::{Mark, RecordType, BATCH_START, HEADER_BYTES};
+use crate::log::format::record::{BATCH_START, HEADER_BYTES, Mark, RecordType};
 use crate::log::format::segment::*;
 
 /// How often data that looks wrong is read again, in case a running writer is changing it.

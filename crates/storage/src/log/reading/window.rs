@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::log::disk::map::Mapping;
-use crate::log::disk::{bad_blocks, FileHandle, BLOCK_BYTES};
+use crate::log::disk::{BLOCK_BYTES, FileHandle, bad_blocks};
 use crate::log::error::LogError;
 
 /// Fits into the cache of a core, and is large enough for a disk to stream.

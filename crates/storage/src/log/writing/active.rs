@@ -1,8 +1,8 @@
 //! The segment that is being written: records are encoded into a buffer of whole blocks, and go to the disk from it.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::buffer::Buffer;
 use super::full_disk::FullDisk;
@@ -10,7 +10,7 @@ use super::helper::Helper;
 use super::prepare::Prepared;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use crate::log::error::LogError;
-use crate::log::format::index_file::{FrameBuilder, IndexEntry, INDEX_HEADER_BYTES};
+use crate::log::format::index_file::{FrameBuilder, INDEX_HEADER_BYTES, IndexEntry};
 use crate::log::format::record::*;
 use crate::log::format::segment::*;
 

@@ -1,6 +1,6 @@
 //! A write buffer for direct I/O. It is block-aligned and is written in whole blocks.
 
-use super::huge_page::{HugePage, HUGE_PAGE_BYTES};
+use super::huge_page::{HUGE_PAGE_BYTES, HugePage};
 use crate::log::disk::BLOCK_BYTES;
 use crate::log::limits::LOG_WRITE_BUFFER_BYTES;
 

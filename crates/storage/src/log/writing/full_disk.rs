@@ -15,8 +15,8 @@
 //! before the batch was begun. Where blocks are copied on write the purge waits too, as it writes META: something other
 //! than the log must free the first blocks.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use super::helper::Helper;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{channel, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::active::SegmentView;
 use super::erasure::SharedErasure;
 use super::pool::{Pool, Spare};
-use super::prepare::{planned_bytes, Maker, Prepared};
+use super::prepare::{Maker, Prepared, planned_bytes};
 use super::zeros::{Filling, Order};
 use crate::log::disk::removal::STEP_PAUSE;
 use crate::log::disk::{Disk, FileHandle, Mode};
@@ -304,7 +304,7 @@ impl Helper {
         let answer = loop {
             match &mut self.hands {
                 Hands::Thread { made, .. } => {
-                    break made.recv().expect("the helper answers what it is asked")
+                    break made.recv().expect("the helper answers what it is asked");
                 }
                 Hands::Caller { made, .. } => match made.pop_front() {
                     Some(answer) => break answer,

@@ -5,13 +5,13 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::log::disk::removal::Removal;
 use crate::log::disk::{Disk, Mode};
 use crate::log::error::LogError;
-use crate::log::format::segment::{free_path, index_path, parse_file_name, segment_path, FileName};
+use crate::log::format::segment::{FileName, free_path, index_path, parse_file_name, segment_path};
 use crate::log::limits::LOG_FREE_SEGMENTS;
 
 /// So many bytes of purged segments are put away without a pause.

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::zeros;
-use crate::log::disk::{Disk, FileHandle, Mode, BLOCK_BYTES};
+use crate::log::disk::{BLOCK_BYTES, Disk, FileHandle, Mode};
 use crate::log::error::LogError;
 use crate::log::format::index_file;
-use crate::log::format::segment::{index_path, segment_path, temporary_path, SEGMENT_HEADER_BYTES};
+use crate::log::format::segment::{SEGMENT_HEADER_BYTES, index_path, segment_path, temporary_path};
 
 /// Length of the first segment of a log.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;

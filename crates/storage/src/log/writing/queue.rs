@@ -13,7 +13,7 @@ use crate::log::error::LogError;
 use crate::log::format::rotation::Secrets;
 use crate::log::limits::LOG_BATCH_BYTES;
 use crate::log::stats::{Stats, SyncStats};
-use crate::log::{lock, HardState};
+use crate::log::{HardState, lock};
 
 /// The period for syncing index files, and segments when `fsync` is off.
 pub const SYNC_PERIOD: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use super::queue::{Shared, Task};
 use super::unrepaired::Unrepaired;
 use super::writer::LogWriter;
 use crate::log::error::LogError;
-use crate::log::{lock, SharedNotify};
+use crate::log::{SharedNotify, lock};
 
 /// The side of the log that writes: owner of the files, fed through `Shared`.
 pub struct Syncer {

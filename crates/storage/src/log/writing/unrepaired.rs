@@ -8,8 +8,8 @@
 //! Records before the base may stay damaged, and are skipped.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::log::entry::Entry;

@@ -6,8 +6,8 @@
 //! 3. A segment's header is written with its first batch, after the previous segment's seal is durable.
 //! 4. Index frames are written after their records are durable, and before the batch is acknowledged.
 
-use std::collections::btree_map::{self, BTreeMap};
 use std::collections::VecDeque;
+use std::collections::btree_map::{self, BTreeMap};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -18,11 +18,11 @@ use super::buffer::Buffer;
 use super::erasure::SharedErasure;
 use super::full_disk::FullDisk;
 use super::helper::Helper;
-use super::queue::{Placement, Purge, Work, SYNC_PERIOD};
+use super::queue::{Placement, Purge, SYNC_PERIOD, Work};
 use crate::halt::AtWork;
-use crate::log::disk::{bad_blocks, Disk, FileHandle, Mode};
+use crate::log::disk::{Disk, FileHandle, Mode, bad_blocks};
 use crate::log::error::LogError;
-use crate::log::format::meta::{self, Meta, META_BYTES, META_NAME};
+use crate::log::format::meta::{self, META_BYTES, META_NAME, Meta};
 use crate::log::format::record::*;
 use crate::log::format::rotation::{self, Secrets};
 use crate::log::format::segment::*;

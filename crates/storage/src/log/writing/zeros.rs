@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 
-use super::huge_page::{HugePage, HUGE_PAGE_BYTES};
+use super::huge_page::{HUGE_PAGE_BYTES, HugePage};
 use crate::limits::DISK_CHUNK_BYTES;
 use crate::log::disk::FileHandle;
 use crate::log::error::LogError;
@@ -109,9 +109,9 @@ impl Drop for Filling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::disk::{DiskFile, BLOCK_BYTES};
+    use crate::log::disk::{BLOCK_BYTES, DiskFile};
     use std::io;
-    use std::sync::mpsc::{channel, Sender};
+    use std::sync::mpsc::{Sender, channel};
     use std::time::Duration;
 
     const MIB: u64 = 1 << 20;

@@ -175,7 +175,7 @@ impl Sample {
         let end = match scan {
             Ok(end) => end,
             Err(LogError::Corrupt { file, .. } | LogError::Foreign { file, .. }) => {
-                return Outcome::Corrupt(file)
+                return Outcome::Corrupt(file);
             }
             Err(error) => panic!("{}: {error}", what()),
         };

@@ -7,8 +7,8 @@
 //! * Inside `EXEC`, `GetSelectedDb` of Valkey 9.1 gives the database of the last queued `SELECT`. So the database is read
 //!   through a client that is in no transaction.
 
-use crate::redis::sys::api::{lock, Ctx};
-use crate::redis::sys::internals::procedures::{replace, Procedure};
+use crate::redis::sys::api::{Ctx, lock};
+use crate::redis::sys::internals::procedures::{Procedure, replace};
 use crate::redis::sys::internals::{function, symbol};
 use std::sync::OnceLock;
 

@@ -8,13 +8,13 @@
 mod lent_client;
 
 use super::symbol;
-use crate::redis::sys::api::{api, Ctx, Locked, OwnedStr, Str, OK};
+use crate::redis::sys::api::{Ctx, Locked, OK, OwnedStr, Str, api};
 use crate::redis::sys::callbacks::filter;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use redisraft_model::records::implicit_deletions;
 use redisraft_model::records::notifications::Classes;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::ffi::{c_char, c_int, c_void, CStr};
+use std::ffi::{CStr, c_char, c_int, c_void};
 
 const SETTING: &str = "notify-keyspace-events";
 /// All classes of events, including those of newer servers. The keys of a load are never announced to clients.

@@ -12,9 +12,9 @@ use redisraft_sim::random::Random;
 
 use super::commands::{Command, Kind};
 use super::tenants::{MAX_OUTPUT_BYTES, MAX_QUERY_BYTES, MAX_WORD_BYTES};
-use crate::effects::{Effects, DISTURBANCES, LIMITED};
+use crate::effects::{DISTURBANCES, Effects, LIMITED};
 use crate::fleet::Place;
-use cluster::{encode, Connection, Value};
+use cluster::{Connection, Value, encode};
 
 /// The share of a tenant's pipelines that are disturbed.
 const PER_MILLE: u64 = 700;

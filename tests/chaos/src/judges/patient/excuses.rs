@@ -257,10 +257,10 @@ impl Knowledge<'_> {
             || self.have_two_leaders_failed(from, until).then_some("two leaders in a row had failed");
         let wait = match &incident.mishap {
             Mishap::Nil if self.may_lack_entries(from, until) => {
-                return Some("a new leader had purged its log")
+                return Some("a new leader had purged its log");
             }
             Mishap::Nil if held(Circumstance::Resets) && self.may_not_check_watch(from, until) => {
-                return Some("the leader could not check a WATCH again after a reset")
+                return Some("the leader could not check a WATCH again after a reset");
             }
             // A plain server does the same.
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
@@ -271,26 +271,26 @@ impl Knowledge<'_> {
                 return is_still_former.then_some("its node ran the former release");
             }
             Mishap::Closed { .. } if held(Circumstance::Resets) && said(Disconnect::Repeated) => {
-                return Some("the connection of one command was reset four times")
+                return Some("the connection of one command was reset four times");
             }
             Mishap::Closed { .. } if held(Circumstance::PauseBegins) && said(Disconnect::NoReply) => {
-                return Some("a pause of clients had postponed its command")
+                return Some("a pause of clients had postponed its command");
             }
             Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
             Mishap::Closed { in_transaction: true }
                 if held(Circumstance::SlowScript) && said(Disconnect::Transaction) =>
             {
-                return Some("a slow script made the leader refuse a transaction")
+                return Some("a slow script made the leader refuse a transaction");
             }
             Mishap::Closed { in_transaction: true }
                 if self.may_have_been_busy(until) && said(Disconnect::Busy) =>
             {
-                return Some("its node had been busy")
+                return Some("its node had been busy");
             }
             Mishap::Closed { in_transaction: true }
                 if said(Disconnect::Transaction) && two_leaders().is_some() =>
             {
-                return two_leaders()
+                return two_leaders();
             }
             Mishap::Closed { in_transaction: true } => LEADER_WAIT,
             Mishap::Error(text) if text.contains(LOST_LEADERS) => return two_leaders(),
@@ -303,7 +303,7 @@ impl Knowledge<'_> {
                 "NOSCRIPT" if held(Circumstance::ForwardingIsOff) => LEADER_WAIT,
                 // Release 0.3.0 answers an `EXEC` behind the seal so that its node cannot send it again.
                 "MOVED" if incident.request.ends_with("EXEC") && self.has_former_handed_over(from, until) => {
-                    return mixed
+                    return mixed;
                 }
                 _ if is_former && text.starts_with(ONLY_FOR_NODES) => LEADER_WAIT,
                 _ if is_refusal(&Value::Error(text.clone())) => LEADER_WAIT,

@@ -2,14 +2,14 @@
 
 use std::fmt::Display;
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::excuses::{Incident, Mishap};
 use crate::fleet::Place;
 use crate::violation::Violation;
-use cluster::{encode, Connection, Value};
+use cluster::{Connection, Value, encode};
 
 pub const SCRIPT: &str = "return redis.call('INCR', KEYS[1])";
 /// How often a client that waits looks whether the run has given up.
@@ -122,7 +122,7 @@ impl<'a> Line<'a> {
                     return Ok(reply);
                 }
                 Err(error) if error.kind() != ErrorKind::TimedOut => {
-                    return Err(self.note(Mishap::Closed { in_transaction: self.transaction.is_some() }))
+                    return Err(self.note(Mishap::Closed { in_transaction: self.transaction.is_some() }));
                 }
                 Err(_) if self.gives_up.load(Ordering::Relaxed) => return Err(self.note(Mishap::Silence)),
                 Err(_) => {}

@@ -13,8 +13,8 @@ pub mod tenants;
 mod twin;
 pub mod work;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -27,13 +27,13 @@ use crate::fleet::{Fleet, Place};
 use crate::session::Session;
 use crate::threads::{lock, within};
 use crate::violation::{Result, Violation};
-use cluster::{Server, Setup, Value, PATIENCE};
+use cluster::{PATIENCE, Server, Setup, Value};
 use disturber::Disturber;
 use excuses::{Incident, Knowledge, Mishap};
 use line::{Diary, End, Line};
 use tenants::{Limits, TENANTS};
 use twin::Twin;
-use work::{Queues, Writer, LAST_JOB};
+use work::{LAST_JOB, Queues, Writer};
 
 const RECONNECT: Duration = Duration::from_millis(100);
 /// A violation describes so many incidents.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::features::Feature;
 use crate::fleet::INFO_PATIENCE;
-use crate::plan::{Plan, OTHER_RELEASE};
+use crate::plan::{OTHER_RELEASE, Plan};
 use crate::roster::Roster;
-use crate::threads::{within, Worker};
+use crate::threads::{Worker, within};
 use cluster::Setup;
 
 #[derive(Clone, Copy)]

@@ -12,12 +12,12 @@ use super::commands::{Command, Commands};
 use super::disturber::Disturber;
 use super::excuses::Mishap;
 use super::line::{End, Line, SCRIPT};
-use crate::effects::{Effects, COMPARED};
+use crate::effects::{COMPARED, Effects};
 use crate::features::Feature;
 use crate::fleet::Fleet;
 use crate::session::is_refusal;
 use crate::violation::setup_failed;
-use cluster::{is_native, Connection, Server, Value};
+use cluster::{Connection, Server, Value, is_native};
 
 const MAX_PAUSE_MS: u64 = 200;
 /// The pause between two pieces of a transaction.

@@ -102,11 +102,7 @@ struct Counter {
 
 impl Counter {
     fn text(&self) -> String {
-        if self.value == 0 {
-            NIL.to_owned()
-        } else {
-            self.value.to_string()
-        }
+        if self.value == 0 { NIL.to_owned() } else { self.value.to_string() }
     }
 }
 

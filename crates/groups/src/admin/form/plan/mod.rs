@@ -1,8 +1,8 @@
 //! Decides who owns each slot of a new deployment, based on the data in the named clusters. Does no I/O.
 
 use super::Named;
-use crate::call::{first, parse, Words};
-use redisraft_frontend::slots::{Group, Map, Owners, Slots, COUNT, MAX_RANGES};
+use crate::call::{Words, first, parse};
+use redisraft_frontend::slots::{COUNT, Group, MAX_RANGES, Map, Owners, Slots};
 use redisraft_net::client::CallError;
 
 /// An error message lists at most this many ranges of slots.
