@@ -43,10 +43,8 @@ static int call(Context *ctx, String **words, int count) {
 
 #define FIND(name) find("RedisModule_" #name, (void **)&name)
 
-int RedisModule_OnLoad(Context *ctx, String **words, int count) {
+int RedisModule_OnLoad(Context *ctx, String **, int) {
     int (*find)(const char *, void **) = (int (*)(const char *, void **))((void **)ctx)[0];
-    (void)words;
-    (void)count;
     FIND(SetModuleAttribs), FIND(CreateCommand), FIND(WrongArity), FIND(OpenKey), FIND(CloseKey), FIND(StringSet);
     FIND(ReplyWithLongLong), FIND(StringPtrLen), FIND(Call), FIND(ReplyWithCallReply), FIND(FreeCallReply);
     SetModuleAttribs(ctx, "stray", 1, API_VERSION);

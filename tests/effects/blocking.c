@@ -86,10 +86,8 @@ static int length(Context *ctx, String **words, int count) {
 
 #define FIND(name) find("RedisModule_" #name, (void **)&name)
 
-int RedisModule_OnLoad(Context *ctx, String **words, int count) {
+int RedisModule_OnLoad(Context *ctx, String **, int) {
     int (*find)(const char *, void **) = (int (*)(const char *, void **))((void **)ctx)[0];
-    (void)words;
-    (void)count;
     FIND(SetModuleAttribs), FIND(CreateCommand), FIND(WrongArity), FIND(BlockClient), FIND(UnblockClient);
     FIND(GetThreadSafeContext), FIND(FreeThreadSafeContext), FIND(ThreadSafeContextLock), FIND(ThreadSafeContextUnlock);
     FIND(CreateStringFromString), FIND(FreeString), FIND(StringToLongLong), FIND(OpenKey), FIND(CloseKey);

@@ -77,7 +77,7 @@ static char *log_directory;
 static size_t log_directory_length;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
-__attribute__((constructor)) static void prepare(void) {
+[[gnu::constructor]] static void prepare(void) {
     /* Whatever happens to the test, its servers do not outlive it. */
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     real_clock_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
@@ -173,7 +173,7 @@ static ssize_t write_at(int file, const void *bytes, size_t length, off_t offset
         case WRITE_HALF:
             /* The caller is told the truth: it did not work. */
             tear(file, bytes, length, offset);
-            /* fall through */
+            [[fallthrough]];
         default:
             errno = EIO;
             return -1;
@@ -327,8 +327,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return 0;
 }
 
-int gettimeofday(struct timeval *restrict now, void *restrict zone) {
-    (void)zone;
+int gettimeofday(struct timeval *restrict now, void *restrict) {
     struct timespec time;
     if (clock_gettime(CLOCK_REALTIME, &time) != 0) return -1;
     now->tv_sec = time.tv_sec;
