@@ -14,7 +14,7 @@ if command -v micromamba >/dev/null; then
     exec micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"
 fi
 if [ ! -d "$rattler" ] && ! PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check \
-    --target "$rattler" py-rattler==0.30.0; then
+    --target "$rattler" py-rattler==0.30.2; then
     echo "${*:2} comes from conda-forge: install micromamba, or python3-pip" >&2
     exit 1
 fi
