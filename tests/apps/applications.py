@@ -22,12 +22,12 @@ from program import Program
 
 REDIS_PY = "redis==8.2.1"
 SPRING = [
-    "org.springframework.session:spring-session-data-redis:3.5.7",
-    "org.springframework:spring-web:6.2.19",
-    "jakarta.servlet:jakarta.servlet-api:6.0.0",
-    "io.lettuce:lettuce-core:6.6.0.RELEASE",
+    "org.springframework.session:spring-session-data-redis:4.2.0",
+    "org.springframework:spring-web:7.1.1",
+    "jakarta.servlet:jakarta.servlet-api:6.1.0",
+    "io.lettuce:lettuce-core:7.9.0.RELEASE",
 ]
-SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", "ioredis@5.11.1"]
+SOCKET_IO = ["socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0", "ioredis@6.2.0"]
 LARAVEL = ["php-cli", "php-redis", "php-predis", "php-laravel-framework"]
 # The ways of ways.py.
 PLAIN_URL = ("node",)
@@ -66,7 +66,7 @@ APPLICATIONS = {
     for application in [
         Application("sidekiq", ["ruby", "sidekiq_jobs.rb"], ALL_WAYS, title="Sidekiq 6.4", apt=["ruby-sidekiq"]),
         Application("celery", ["python3", "celery_jobs.py"], ALL_WAYS, title="Celery 5.7", pip=["celery==5.7.0", REDIS_PY]),
-        Application("huey", ["python3", "huey_jobs.py"], title="huey 3.5", pip=["huey==3.5.5", REDIS_PY], short=True),
+        Application("huey", ["python3", "huey_jobs.py"], title="huey 3.6", pip=["huey==3.6.3", REDIS_PY], short=True),
         Application("dramatiq", ["python3", "dramatiq_jobs.py"], title="Dramatiq 2.2", pip=["dramatiq==2.2.1", REDIS_PY]),
         Application("arq", ["python3", "arq_jobs.py"], title="arq 0.28", pip=["arq==0.28.0", "redis==5.3.1"]),
         Application("bull", ["node", "bull_jobs.js"], title="Bull 4.16", npm=["bull@4.16.5"]),
@@ -83,7 +83,7 @@ APPLICATIONS = {
             moves_in=True,
             longest_call_s=2,
         ),
-        Application("spring", ["Sessions"], PLAIN_URL + GATEWAYS, title="Spring Session 3.5", maven=" ".join(SPRING), workers=0),
+        Application("spring", ["Sessions"], PLAIN_URL + GATEWAYS, title="Spring Session 4.2", maven=" ".join(SPRING), workers=0),
         Application(
             "rueidis",
             [Application.target / "rueidis"],
@@ -94,7 +94,7 @@ APPLICATIONS = {
             gateways=3,
         ),
         Application(
-            "redisson", ["LocalCaches"], GATEWAYS, title="Redisson 4.8", maven="org.redisson:redisson:4.8.0", workers=0, gateways=3
+            "redisson", ["LocalCaches"], GATEWAYS, title="Redisson 4.9", maven="org.redisson:redisson:4.9.0", workers=0, gateways=3
         ),
         Application("socket.io", ["node", "socket_io_servers.js"], GATEWAYS, title="socket.io 4.8", npm=SOCKET_IO, workers=0, gateways=3),
     ]
