@@ -3,6 +3,8 @@
 # target/manual/index.html in a browser: it needs no server and no network. docs/SUMMARY.md orders the pages.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+. scripts/lib/languages.sh
+find_python
 
 mdbook=0.5.2 lychee=0.23.0
 tools="$PWD/target/manual-tools/$mdbook-$lychee"

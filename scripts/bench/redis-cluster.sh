@@ -7,15 +7,15 @@ set -euo pipefail
 FOR_TESTS=1
 export TEST_PROFILE="${TEST_PROFILE:-checks}"
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. scripts/lib/languages.sh
+find_languages python node
 
 export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$PWD/target/clients/redis-cluster"
 if [ ! -d "$PYTHONPATH/redis" ]; then
-    python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
     python3 -m pip install --quiet --root-user-action=ignore --disable-pip-version-check --target "$PYTHONPATH" redis==8.2.1
 fi
 export NODE_PATH="$PYTHONPATH/node_modules"
 if [ ! -d "$NODE_PATH/ioredis" ]; then
-    command -v npm >/dev/null || install_packages nodejs npm
     npm install --silent --no-audit --no-fund --prefix "$PYTHONPATH" ioredis@6.2.0
 fi
 export_release_module

@@ -7,15 +7,18 @@
 # REDISRAFT_SO names a module that is built already, REDIS_SERVER another server, JOBS how many cells run side by side.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
+. scripts/lib/languages.sh
 
 export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$PWD/tests/clients"
-python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
+find_python
 case " $* " in *" --help "* | *" -h "*) exec python3 tests/apps/run.py --help ;; esac
 need ip:iproute2
 missing="$(python3 tests/apps/run.py --missing-packages "$@")"
 # shellcheck disable=SC2086 # a list of words
 install_packages $missing
-if ! command -v go >/dev/null && python3 tests/apps/run.py --needs-go "$@"; then find_go; fi
+languages="$(python3 tests/apps/run.py --languages "$@")"
+# shellcheck disable=SC2086 # a list of words
+find_languages $languages
 
 export_module
 exec python3 tests/apps/run.py "$@"

@@ -8,11 +8,15 @@
 # servers load, separated by spaces: with Bloom, TimeSeries, JSON or Search the suites test their commands too.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
+. scripts/lib/languages.sh
 
 export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$PWD/tests/clients"
-python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
+find_python
 need ip:iproute2
 case " $* " in *" --help "* | *" -h "*) exec python3 tests/client-suites/run.py --help ;; esac
+languages="$(python3 tests/client-suites/run.py --languages "$@")"
+# shellcheck disable=SC2086 # a list of words
+find_languages $languages
 
 export_module
 exec python3 tests/client-suites/run.py "$@"

@@ -7,13 +7,17 @@
 # REDISRAFT_SO names a module that is built already, REDIS_SERVER another server.
 set -euo pipefail
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. scripts/lib/languages.sh
 
 export PYTHONDONTWRITEBYTECODE=1
-python3 -m pip --version >/dev/null 2>&1 || install_packages python3 python3-pip
+find_python
 case " $* " in *" --help "* | *" -h "*) exec python3 tests/clients/run.py --help ;; esac
 missing="$(python3 tests/clients/run.py --missing-packages "$@")"
 # shellcheck disable=SC2086 # a list of words
 install_packages $missing
+languages="$(python3 tests/clients/run.py --languages "$@")"
+# shellcheck disable=SC2086 # a list of words
+find_languages $languages
 
 export_module
 exec python3 tests/clients/run.py "$@"

@@ -9,7 +9,7 @@ set -euo pipefail
 tools="$PWD/target/lint/chart" chart=packaging/chart
 if [ ! -x "$tools/bin/yq" ]; then
     rm -rf "$tools"
-    scripts/lib/from-conda.sh "$tools" kubernetes-helm=4 shellcheck=0.11 ruff=0.16 docker-compose yq
+    scripts/lib/from-conda.sh "$tools" kubernetes-helm=4 shellcheck=0.11 docker-compose yq
 fi
 helm="${HELM:-$tools/bin/helm}"
 
@@ -21,7 +21,6 @@ fail() {
 "$tools/bin/shellcheck" --external-sources "$chart"/scripts/* scripts/lint/chart.sh
 "$tools/bin/shellcheck" --exclude SC1091 scripts/checks/{arm64,kubernetes,object-store,try-package}.sh \
     scripts/{build/artefacts,lib/images,package}.sh packaging/debian/* tests/package/*.sh
-"$tools/bin/ruff" check --quiet --no-cache tests/kubernetes
 
 # render OPTION ..: sets `output`.
 render() {

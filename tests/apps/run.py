@@ -68,7 +68,7 @@ def parse_options():
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the module")
     parser.add_argument("--install", action="store_true", help="only install and compile the applications")
     parser.add_argument("--missing-packages", action="store_true", help="list the Debian packages to install, and exit")
-    parser.add_argument("--needs-go", action="store_true", help="exit with 0 if one of the applications is written in Go")
+    parser.add_argument("--languages", action="store_true", help="list the languages that are needed beside Python, and exit")
     options = parser.parse_args()
     for name in set(options.applications) - APPLICATIONS.keys():
         parser.error(f"there is no application {name}: choose from {', '.join(APPLICATIONS)}")
@@ -92,11 +92,9 @@ def main():
     applications = [APPLICATIONS[name] for name in dict(options.cells)]
     if options.missing_packages:
         return print(*{package for application in applications for package in application.missing_packages()})
-    if options.needs_go:
-        return 0 if any(application.build[:1] == ["go"] for application in applications) else 1
+    if options.languages:
+        return print(*{language for application in applications for language in application.languages()})
     for application in applications:
-        if lacking := application.lacks():
-            return f"{application.name} needs {lacking}"
         application.install()
     if options.install:
         return None

@@ -94,6 +94,7 @@ def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/checks/client-suites.sh", description=__doc__)
     parser.add_argument("patterns", nargs="*", metavar="unit", help=f"some of {', '.join(units)}; by default all")
     parser.add_argument("--server", action="append", choices=KINDS, help="what to compare with the plain server; by default both")
+    parser.add_argument("--languages", action="store_true", help="list the languages that are needed beside Python, and exit")
     parser.add_argument("--no-retry", action="store_true", help=argparse.SUPPRESS)  # still accepted; no test is repeated
     options = parser.parse_args()
     for pattern in options.patterns:
@@ -106,15 +107,15 @@ def parse_options():
 
 def main():
     options, known = parse_options(), known_differences()
+    if options.languages:
+        return print(*{language for unit in options.units for language in SUITES[unit.split("/")[0]].languages})
     if subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode != 0:
         return print("the suites are left out: this system makes no network namespaces")
     TARGET.mkdir(parents=True, exist_ok=True)
     counts, used, failures = Counter(), set(), []
     for suite in SUITES.values():
         units = [unit for unit in options.units if unit.startswith(f"{suite.name}/")]
-        if units and suite.lacks():
-            print(f"{suite.name} is left out: it needs {suite.lacks()}")
-        elif units:
+        if units:
             suite.install()
             for unit in units:
                 failures += compare(unit, options, known, counts, used)

@@ -28,7 +28,9 @@ def run_tests(command, directory, environment, log):
 
 class RedisPy:
     name, version = "redis-py", "8.2.1"
-    tools = ("pytest==9.2.0", "pytest-asyncio==1.5.0", "pytest-timeout==2.4.0", "numpy==2.4.6", "xxhash==3.6.0")
+    # What scripts/lib/languages.sh must find first, beside Python.
+    languages = ()
+    tools = ("pytest==9.2.0", "pytest-asyncio==1.5.0", "pytest-timeout==2.4.0", "numpy==2.6.0", "xxhash==4.1.0")
     synchronous = "cache commands encoding function hash lock monitor multiprocessing pipeline pubsub scripting vsets"
     asynchronous = "commands lock pipeline pubsub scripting"
     units = (*synchronous.split(), *(f"async-{unit}" for unit in asynchronous.split()))
@@ -37,11 +39,8 @@ class RedisPy:
     home = TARGET / f"{name}-{version}"
     source = home / f"redis-{version}"
 
-    def lacks(self):
-        return None
-
     def install(self):
-        stamp, wanted = self.home / "installed", " ".join(self.tools)
+        stamp, wanted = self.home / "installed", " ".join([*self.tools, sys.implementation.cache_tag])
         if stamp.exists() and stamp.read_text() == wanted:
             return
         print(f"installing the tests of {self.name} {self.version}", flush=True)
@@ -76,6 +75,7 @@ class RedisPy:
 
 class GoRedis:
     name, version = "go-redis", "9.24.1"
+    languages = ("go",)
     files = """acl_commands array_commands autopipeline bitmap_commands command commands csc_e2e hotkeys_commands iterator
         pipeline pool pubsub race redis script_server_sha_integration tx tx_unwatch vectorset_commands_integration"""
     units = tuple(files.split())
@@ -89,9 +89,6 @@ class GoRedis:
     # This test of `commands` ends with FUNCTION KILL. Even a plain server answers OK before the function has ended, so the
     # next test could get BUSY.
     runs_last = "Shows function stats"
-
-    def lacks(self):
-        return None if shutil.which("go") else "Go 1.26"
 
     def install(self):
         if self.program.exists():

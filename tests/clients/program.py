@@ -18,12 +18,11 @@ from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parent / "programs"
 TARGET = SOURCES.parents[2] / "target" / "clients"
-JAVA_PACKAGES = {"javac": "default-jdk-headless", "mvn": "maven"}
 # Short runs are over before the optimizing compiler has paid off.
 SMALL_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 # The two that are off complain about the libraries' own files.
 JAVAC_LINTS = ["-Xlint:all,-path,-classfile", "-Werror"]
-COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 MAVEN = ["mvn", "--quiet", "--batch-mode", COPY_DEPENDENCIES, "-DoutputDirectory=."]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion><groupId>clients</groupId><artifactId>program</artifactId><version>1</version>
@@ -47,7 +46,6 @@ class Program:
     maven: str = ""
     # A command that builds the program.
     build: list = field(default_factory=list)
-    least_node_version: int = 18
     # Whether it is part of `--short`.
     short: bool = False
     # Whether a group must give up an idle slot last: the library then closes its connections, also under a command.
@@ -76,23 +74,17 @@ class Program:
 
     def missing_packages(self):
         """The Debian packages that must be installed first."""
-        missing = [package for package in self.apt if not is_installed(package)]
-        if self.maven:
-            missing += [package for tool, package in JAVA_PACKAGES.items() if not shutil.which(tool)]
-        return missing + (["nodejs", "npm"] if self.npm and not shutil.which("npm") else [])
+        return [package for package in self.apt if not is_installed(package)]
 
-    def lacks(self):
-        """A tool that Debian 12 does not have in the needed version, or None."""
-        if self.build[:1] == ["go"] and not shutil.which("go"):
-            return "Go 1.26"
-        if self.npm:
-            version = subprocess.check_output(["node", "--version"], text=True)
-            if int(version[1:].split(".")[0]) < self.least_node_version:
-                return f"Node.js {self.least_node_version}"
-        return None
+    def languages(self):
+        """What scripts/lib/languages.sh must find first, beside Python."""
+        needs = {"go": self.build[:1] == ["go"], "java": self.maven, "node": self.npm}
+        return [language for language, is_needed in needs.items() if is_needed]
 
     def install(self):
         stamp, wanted = self.directory / "installed", " ".join(self.pip + self.npm) or self.maven
+        if self.pip:
+            wanted += f" for {sys.implementation.cache_tag}"
         if wanted and not (stamp.exists() and stamp.read_text() == wanted):
             print(f"installing {wanted}", flush=True)
             shutil.rmtree(self.directory, ignore_errors=True)
@@ -110,6 +102,7 @@ class Program:
             stamp.write_text(wanted)
         if self.maven:
             javac = ["javac", *(f"-J{option}" for option in SMALL_JVM), *JAVAC_LINTS, "-proc:none", "-d", self.directory]
+            javac += ["--release", os.environ["JAVA_RELEASE"]]
             files = [f"{name}.java" for name in (*self.shared_classes, self.command[0])]
             subprocess.check_call([*javac, "-cp", self.directory / "*", *files], cwd=self.sources / "java")
         if self.build:

@@ -157,6 +157,7 @@ def parse_options():
     parser.add_argument("--verbose", action="store_true", help="also show the texts of expected errors")
     parser.add_argument("--install", action="store_true", help="only install and compile the programs")
     parser.add_argument("--missing-packages", action="store_true", help="list the Debian packages to install, and exit")
+    parser.add_argument("--languages", action="store_true", help="list the languages that are needed beside Python, and exit")
     options = parser.parse_args()
     for name in set(options.programs) - set(names):
         parser.error(f"there is no program {name}: choose from {', '.join(names)}")
@@ -181,22 +182,20 @@ def main():
     if options.missing_packages:
         missing = {package for program in options.programs for package in program.missing_packages()}
         return print(*missing, *(["iproute2"] if "cable" in options.scenario and not shutil.which("ip") else []))
+    if options.languages:
+        return print(*{language for program in options.programs for language in program.languages()})
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    programs = [program for program in options.programs if not program.lacks()]
     for program in options.programs if INSIDE not in os.environ else []:
-        if program in programs:
-            program.install()
-        else:
-            print(f"{program.name} is left out: it needs {program.lacks()}")
+        program.install()
     if options.install:
         return None
-    left_out = len(options.programs) - len(programs)
+    left_out = 0
     if "cable" in options.scenario and not enter_private_network():
         print("the pulled cable is left out: this system makes no network namespaces")
         options.scenario.remove("cable")
         left_out += 1
     failures, rows_by_setup = [], {}
-    for setup, name, chosen, scenarios in runs(options.setup, programs, options.scenario):
+    for setup, name, chosen, scenarios in runs(options.setup, options.programs, options.scenario):
         if (taking_part := [(program, modes) for program, modes in chosen if modes]) and scenarios:
             try:
                 rows = run(name, setup, taking_part, scenarios, options)

@@ -73,7 +73,7 @@ class Sources:
 
 def hunks(diff):
     """Yields the lines of each hunk."""
-    for hunk in re.split(r"^@@.*\n", re.sub(r"^(diff|index|---|\+\+\+) .*\n", "", diff, flags=re.M), flags=re.M)[1:]:
+    for hunk in re.split(r"^@@.*\n", re.sub(r"^(diff|index|---|\+\+\+) .*\n", "", diff, flags=re.MULTILINE), flags=re.MULTILINE)[1:]:
         yield hunk.splitlines(keepends=True)
 
 
@@ -103,7 +103,7 @@ def is_unchanged(lines, positions):
 
 
 def refit(patch, sources):
-    header, diff = re.split(r"^(?=diff --git |--- )", patch.read_text(), maxsplit=1, flags=re.M)
+    header, diff = re.split(r"^(?=diff --git |--- )", patch.read_text(), maxsplit=1, flags=re.MULTILINE)
     by_file, is_exact = defaultdict(list), True
     for lines in hunks(diff):
         old, new = side(lines, " -"), side(lines, " +")
