@@ -112,13 +112,6 @@ find_cargo() {
     fi
 }
 
-# Installs Go from conda-forge if there is none. Debian 12 has Go 1.19, which is too old for the client libraries.
-find_go() {
-    if command -v go >/dev/null; then return; fi
-    [ -d target/go ] || scripts/lib/from-conda.sh "$PWD/target/go" 'go-nocgo>=1.26'
-    PATH="$PWD/target/go/bin:$PATH"
-}
-
 # server_of NAME: the program of a server of scripts/servers.sh, or of the "installed" one.
 server_of() {
     case "$1" in

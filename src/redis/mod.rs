@@ -34,8 +34,5 @@ mod introspection;
 mod load;
 mod main_thread;
 #[allow(unsafe_code)]
-#[allow(
-    unsafe_op_in_unsafe_fn,
-    reason = "nearly each line of a callback is unsafe, for the reason under its `# Safety`"
-)]
+#[allow(unsafe_op_in_unsafe_fn, reason = "the `# Safety` of a callback covers its whole body")]
 mod sys;

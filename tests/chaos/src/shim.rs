@@ -24,7 +24,7 @@ pub fn build(directory: &Path) -> Result<PathBuf> {
     let failed = |reason: String| Violation::Setup(format!("the shim for disk and clock: {reason}"));
     fs::write(&source, SOURCE).map_err(|error| failed(error.to_string()))?;
     let mut compiler = Command::new("cc");
-    compiler.args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source).arg("-ldl");
+    compiler.args(["-std=gnu2x", "-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source).arg("-ldl");
     let output = compiler.output().map_err(|error| failed(format!("cc cannot be started: {error}")))?;
     match output.status.success() {
         true => Ok(library),
@@ -253,7 +253,7 @@ mod tests {
     fn build_probe(directory: &Path) -> String {
         let (source, program) = (directory.join("probe.c"), directory.join("probe"));
         fs::write(&source, PROBE).expect("a file");
-        let built = Command::new("cc").arg("-o").arg(&program).arg(&source).status();
+        let built = Command::new("cc").args(["-std=gnu2x", "-o"]).arg(&program).arg(&source).status();
         assert!(built.expect("there is a C compiler").success());
         program.to_str().expect("a name of letters").to_owned()
     }

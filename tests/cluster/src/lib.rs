@@ -89,7 +89,7 @@ pub fn compile_library(directory: &Path, name: &str, source: &str) -> PathBuf {
     let [file, library] = ["c", "so"].map(|extension| directory.join(name).with_extension(extension));
     std::fs::write(&file, source).expect("the source can be written");
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-pthread", "-o"]).arg(&library).arg(file).arg("-ldl");
+    compiler.args(["-std=gnu2x", "-shared", "-fPIC", "-pthread", "-o"]).arg(&library).arg(file).arg("-ldl");
     let output = compiler.output().expect("cc can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     library

@@ -29,7 +29,7 @@
 //!
 //! The `unsafe` blocks call the server's API with the signatures of `redismodule.h`, under the server's lock.
 
-#![allow(unsafe_op_in_unsafe_fn, reason = "nearly each line of a callback is unsafe")]
+#![allow(unsafe_op_in_unsafe_fn, reason = "nearly each line of a callback uses the module API")]
 
 use std::ffi::{CStr, c_char, c_int, c_longlong, c_void};
 use std::ptr::null_mut;
