@@ -6,9 +6,10 @@ set -euo pipefail
 
 version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
 home="$PWD/target/rust-$version"
-[ -x "$home/tools/bin/cargo" ] || scripts/lib/from-conda.sh "$home/tools" "rust=$version"
-export RUSTC="$home/tools/bin/rustc" RUSTDOC="$home/tools/bin/rustdoc" CARGO_TARGET_DIR="$home/build" CARGO_INCREMENTAL=0
-cargo="$home/tools/bin/cargo"
+# A rustup directory of its own keeps this toolchain out of the user's. The first release of the version is the oldest.
+RUSTUP_HOME="$home/rustup" rustup --quiet toolchain install --no-self-update --profile minimal "$version.0" >&2
+cargo="$(RUSTUP_HOME="$home/rustup" rustup which --toolchain "$version.0" cargo)"
+export RUSTC="${cargo%/*}/rustc" RUSTDOC="${cargo%/*}/rustdoc" CARGO_TARGET_DIR="$home/build" CARGO_INCREMENTAL=0
 
 "$RUSTC" --version
 [ "$#" -eq 0 ] || exec "$cargo" "$@"
