@@ -2,6 +2,7 @@
 
 use crate::certificates::{Authority, settings, text};
 use crate::manual::{block, follow};
+use crate::unanswered::wait_reply;
 use cluster::hand_over::is_handed_over;
 use cluster::{CALM, Connection, Server, Setup, Value, free_port, parse_info, seconds, serial, wait_for};
 use redisraft_net::TlsFiles;
@@ -161,18 +162,22 @@ fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
         wait_for("the obstacle to follow", PATIENCE, || nodes[1].0.field("raft_obstacle") == blocker);
     }
 
+    let mut waiting = nodes[1].0.connect();
+    waiting.send(&["GET", "key"]).expect("sent");
+    wait_reply(&nodes[0].0, "RAFT.STATUS", &["UNHEALTHY", "cannot forward", "No node can forward"]);
+
     // The way out that the manual names: one follower announces its other port, and is handed the leadership.
     let (mended, port) = &mut nodes[2];
     restart(mended, format!("addr=127.0.0.1:{port} tls-enabled=yes"));
-    let (leader, row) = (&nodes[0].0, format!("port={},", nodes[2].1));
-    wait_for("its new address", PATIENCE, || leader.connect().run("INFO raft").text().contains(&row));
-    wait_for("health", PATIENCE, || leader.connect().run("RAFT.HEALTH CLUSTER").text() == "healthy");
-    assert!(is_handed_over(&leader.connect().run("RAFT.TRANSFER_LEADER")));
+    let (leader, hand_over) = (&nodes[0].0, format!("RAFT.TRANSFER_LEADER 127.0.0.1:{}", nodes[2].1));
+    wait_reply(leader, "RAFT.STATUS", &[&format!("redis-cli -h 127.0.0.1 -p {} {hand_over}", leader.port())]);
+    assert!(is_handed_over(&leader.connect().run(&hand_over)));
     nodes[2].0.wait_leading();
     for (server, _) in &nodes {
         assert_eq!(server.connect().run("GET key").text(), "value");
     }
     assert_eq!(nodes[2].0.field("raft_obstacle"), "");
+    wait_reply(&nodes[2].0, "RAFT.HEALTH CLUSTER", &["healthy"]);
 }
 
 /// The certificate with which whoever listens on this port answers.

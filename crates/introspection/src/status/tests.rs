@@ -7,6 +7,8 @@ use log::Level;
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::replies::tree::Tree;
 use redisraft_model::status::health::Reported;
+use redisraft_model::status::preflight::Ineligibility;
+use redisraft_model::status::unanswered::Unanswered;
 use redisraft_model::status::{Connection, Role, State};
 use redisraft_text::size;
 
@@ -358,6 +360,23 @@ fn each_problem_of_a_member_has_a_step_and_a_healthy_cluster_has_none() {
         assert!(advised(&status).contains("host-3:6379"), "{problem:?}");
     }
     assert!(advised(&refusing(sound(3), &[3], EMPTY)).contains("-h host-2 -p 6379 -c RAFT.NODE REMOVE 3"));
+}
+
+#[test]
+fn leader_without_tls_is_told_to_hand_over_and_no_firewall_is_blamed() {
+    let mut status = sound(3);
+    status.members[0].reported.unanswered = Some(Unanswered::Forwarded("timeout".into()));
+    assert!(advised(&status).contains("Open the way"));
+    for member in &mut status.members {
+        member.reported.preflight.ineligibility = Some(Ineligibility::PlainPort);
+    }
+    let advice = advised(&status);
+    assert!(advice.contains("Restart one follower") && !advice.contains("Open the way"), "{advice}");
+
+    status.members[2].reported.preflight.ineligibility = None;
+    let hand_over = "redis-cli -h host-2 -p 6379 RAFT.TRANSFER_LEADER host-3:6379";
+    assert!(advised(&status).contains(hand_over));
+    assert!(!advised(&with_dead(status, 3)).contains(hand_over));
 }
 
 #[test]
