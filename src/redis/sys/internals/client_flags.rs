@@ -1,14 +1,15 @@
-//! Reads whether a client is in the middle of a command. The module API shows only a part of that, and costs a system
-//! call.
+//! A client's flags. They show whether it is in the middle of a command: the module API shows only a part of that, and
+//! costs a system call.
 
 use super::function;
 use crate::redis::sys::output::Client;
 use std::ffi::c_void;
 use std::sync::OnceLock;
 
-/// `CLIENT_BLOCKED` and `CLIENT_UNBLOCKED`, which have these bits in every server.
+/// `CLIENT_BLOCKED`, `CLIENT_UNBLOCKED` and `CLIENT_CLOSE_ASAP`, which have these bits in every server.
 const BLOCKED: u64 = 1 << 4;
 const UNBLOCKED: u64 = 1 << 7;
+const CLOSE_ASAP: u64 = 1 << 10;
 /// More 64-bit words than a `struct client` has in any server.
 const CLIENT_WORDS: usize = 1024;
 
@@ -38,20 +39,42 @@ pub fn find() -> Result<(), String> {
     }
 }
 
-fn has_any(id: u64, wanted: impl FnOnce(&Flags) -> u64) -> bool {
-    let flags = FLAGS.get().expect("found at load");
+fn flags() -> &'static Flags {
+    FLAGS.get().expect("found at load")
+}
+
+fn word_of(client: Client) -> *mut u64 {
+    client.pointer().cast::<u64>().wrapping_add(flags().word)
+}
+
+fn has_any(id: u64, wanted: u64) -> bool {
     // SAFETY: the client is alive, and has its flags in this word.
-    let read = |client: Client| unsafe { client.pointer().cast::<u64>().add(flags.word).read_volatile() };
-    Client::with(id, read).is_some_and(|bits| bits & wanted(flags) != 0)
+    Client::with(id, |client| unsafe { word_of(client).read_volatile() })
+        .is_some_and(|bits| bits & wanted != 0)
+}
+
+/// Runs `work` while the client counts as a member of the server's queue of clients to free. The server then does not add
+/// it to that queue.
+///
+/// # Safety
+/// No I/O thread uses the client.
+#[cold]
+pub(in crate::redis::sys) unsafe fn as_if_queued<T>(client: Client, work: impl FnOnce() -> T) -> T {
+    let word = word_of(client);
+    let before = *word & CLOSE_ASAP;
+    *word |= CLOSE_ASAP;
+    let result = work();
+    *word = *word & !CLOSE_ASAP | before;
+    result
 }
 
 /// Whether the server has blocked the client, has postponed its command, or serves others in the middle of that
 /// command.
 pub fn is_in_command(id: u64) -> bool {
-    has_any(id, |flags| BLOCKED | flags.protected)
+    has_any(id, BLOCKED | flags().protected)
 }
 
 /// Whether the server has unblocked the client, and has yet to run the command that it may have postponed.
 pub fn is_resuming(id: u64) -> bool {
-    has_any(id, |_| UNBLOCKED)
+    has_any(id, UNBLOCKED)
 }

@@ -2,7 +2,6 @@
 
 use super::hooks::socket_of;
 use super::{Client, with_gate};
-use crate::redis::sys::api::{Ctx, client_list};
 use redisraft_frontend::gate;
 
 /// Returns the client as the gate knows it. One whose output cannot be held is disconnected before its command runs.
@@ -71,11 +70,7 @@ pub fn bytes_in_socket(id: u64) -> usize {
 
 /// Makes the server write some of the client's output now, for a receipt.
 pub fn flush(id: u64) {
-    if !can_flush(id) {
-        return;
-    }
-    // SAFETY: checked above.
-    Client::with(id, |client| unsafe {
+    Client::with(id, |client| {
         client.flush();
         if let Some(own) = client.has_replies().then(|| at_gate(client)).flatten() {
             with_gate(|gate| gate.begin_flush(own));
@@ -83,16 +78,6 @@ pub fn flush(id: u64) {
             with_gate(|gate| gate.end_flush(own));
         }
     });
-}
-
-/// Whether a flush is safe. The server must not close a client that it is already freeing. The server would do so after
-/// a failed write, and after the last reply to a client with the flag `c`. A diverted write never fails.
-fn can_flush(id: u64) -> bool {
-    let leaving = Client::with(id, |client| client.is_leaving().then(|| client.connection().fd())).flatten();
-    leaving.is_none_or(|socket| {
-        super::copies().is_diverted(socket)
-            && client_list::one(Ctx::lasting(), id).is_some_and(|client| !client.flags.contains('c'))
-    })
 }
 
 /// Lets [`flush`] work for the client whose command runs, for as long as it is connected.

@@ -9,7 +9,7 @@
 //! [`Client::connection`] verifies the layout on each connection before the gate relies on it.
 
 use crate::redis::sys::api::Locked;
-use crate::redis::sys::internals::{function, io_jobs, symbol, symbols};
+use crate::redis::sys::internals::{client_flags, function, io_jobs, symbol, symbols};
 use redisraft_model::server::version::{Kind, Server};
 use std::cell::{Cell, RefCell, UnsafeCell};
 use std::collections::BTreeSet;
@@ -497,7 +497,18 @@ impl<'a> Client<'a> {
 
     /// Runs `work` while no I/O thread uses the client or remembers a place in its output. The caller must not have the
     /// gate's lock, which a thread may need.
+    ///
+    /// The server closes a client after a failed write, be it an earlier one of a thread, and after the last reply to
+    /// `QUIT`. For a client that [`Client::is_leaving`], that is prevented here.
     pub(in crate::redis::sys) fn alone<T>(self, work: impl FnOnce() -> T) -> T {
+        if self.is_leaving() {
+            // SAFETY: the server takes a client from its threads before it begins to free that client.
+            return unsafe { client_flags::as_if_queued(self, || self.without_threads(work)) };
+        }
+        self.without_threads(work)
+    }
+
+    fn without_threads<T>(self, work: impl FnOnce() -> T) -> T {
         // SAFETY: the main thread, a live client, and one of the server's threads.
         unsafe {
             match (&layout().threads, self.thread()) {
@@ -544,10 +555,7 @@ impl<'a> Client<'a> {
     }
 
     /// Writes some of the client's output now, unless the client belongs to a thread of Redis 8.
-    ///
-    /// # Safety
-    /// If the client [`Client::is_leaving`], the write must not make the server close it.
-    pub(super) unsafe fn flush(self) {
+    pub(super) fn flush(self) {
         if self.thread().is_some() {
             return;
         }
