@@ -294,7 +294,10 @@ fn pipelined_pages_are_whole_and_the_slow_log_shows_the_cursor_as_it_was_sent() 
             assert_eq!(&connection.receive().unwrap(), reply);
         }
         assert!(connection.run("CONFIG SET slowlog-log-slower-than 0").is_ok());
+        assert!(connection.run("SLOWLOG RESET").is_ok());
         connection.run(&page);
-        assert!(connection.run("SLOWLOG GET 1").text().contains(&page));
+        // The commands of the module's own connections are logged too.
+        let logged = connection.run("SLOWLOG GET -1").text();
+        assert!(logged.contains(&page), "{logged}");
     }
 }
