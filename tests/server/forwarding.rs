@@ -506,7 +506,7 @@ fn a_message_reaches_all_subscribers_from_any_node_with_default_settings() {
     assert!((1..=16).contains(&shared), "{shared} connections");
 }
 
-fn identity_of(cluster: &Cluster, node: usize) -> PeerIdentity {
+pub fn identity_of(cluster: &Cluster, node: usize) -> PeerIdentity {
     PeerIdentity {
         cluster_id: cluster.field(node, "raft_dbid"),
         node_id: cluster.id(node),

@@ -1,14 +1,18 @@
 //! I/O threads: no reply leaves before its commit, and no command is lost. `IO_THREADS=4` runs the other server tests with
 //! threads.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
+use cluster::hand_over::is_handed_over;
 use cluster::load::Load;
-use cluster::{CALM, Cluster, Connection, Fault, Options, PATIENCE, Value, server_name};
+use cluster::{CALM, Cluster, Connection, Fault, Hung, Options, PATIENCE, Value, server_name};
 use cluster::{encode, fetched_server, millis, parse_info, require, seconds, serial, slow_script, wait_for};
+use redisraft_net::{ForwardedSession, proof};
 
+use crate::forwarding::identity_of;
+use crate::leadership::seal;
 use crate::sockets::Transports;
 use crate::sockets::client::{Client, bulk};
 
@@ -174,6 +178,75 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
         let leader = cluster.leader();
         overlap_on(cluster, leader, &["PUBSUB CHANNELS", "PING"], &["", "PONG"]);
     });
+}
+
+/// Connects until the server gives the connection a fitting id.
+fn client_with_id(socket: &Path, fits: impl Fn(u64) -> bool) -> (Client, u64) {
+    loop {
+        let mut client = Client::unix(socket);
+        let id = client.run("CLIENT ID").trim_end().trim_start_matches(':').parse().expect("a number");
+        if fits(id) {
+            return (client, id);
+        }
+    }
+}
+
+/// Valkey 9.0 frees a client even if the main thread has not seen the result of that client's last write. The module then
+/// collects the unsent replies for a receipt, and the failed write must not make the server free the client again.
+#[test]
+fn forwarded_connection_that_breaks_under_a_thread_is_freed_once() {
+    const READS: usize = 10_000;
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_with(&Options {
+        server_arguments: Some("--unixsocket socket".into()),
+        ..with_threads(Some(fetched_server("valkey-9.0")))
+    });
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let (identity, mut asking) = (identity_of(&cluster, leader), cluster.connect(leader));
+    assert!(asking.run("ACL SETUSER bob on nopass +@all ~*").is_ok());
+
+    // The test plays a forwarding node. Clients with even ids have the first thread, and the second also polls.
+    let socket = cluster.server_at(leader).directory().join("socket");
+    let (mut node, id) = client_with_id(&socket, |id| id % 2 == 0);
+    let reply = node.run("RAFT.FORWARD PIPELINE");
+    let nonce = reply.lines().last().expect("a nonce").trim_start_matches('+');
+    let session = ForwardedSession { user: b"bob".to_vec(), ..ForwardedSession::publisher() };
+    let proof = proof(&identity, identity.node_id, nonce.as_bytes(), &session);
+    node.send(&format!("RAFT.FORWARD bob 0 {proof}")).expect("+OK\r\n");
+
+    // A write that waits during a hand-over leaves its batch without a receipt. On a busy machine the target may be
+    // resumed too late for the hand-over.
+    let term = cluster.number(leader, "raft_current_term");
+    let has_handed_over = (1..=4).any(|batch| {
+        cluster.wait_converged();
+        seal(&mut cluster, leader, follower, &mut asking);
+        node.send(&format!("raft:1.1.{batch}.{term:x}.1 SET key value"));
+        sleep(millis(200));
+        cluster.server(follower).resume();
+        is_handed_over(&asking.receive().expect("a reply"))
+    });
+    assert!(has_handed_over);
+
+    // The node does not read, so the redirections fill its socket.
+    let (mut admin, _) = client_with_id(&socket, |id| id % 2 == 1);
+    node.send_raw(&encode(&["GET", "key"]).repeat(READS));
+    wait_for("the redirections", PATIENCE, || {
+        node.push();
+        let line = admin.run(&format!("CLIENT LIST ID {id}"));
+        let executed =
+            line.split_whitespace().find_map(|field| field.strip_prefix("tot-cmds=")?.parse().ok());
+        executed > Some(READS) && line.contains(" qbuf=0 ") && line.contains(" events=rw ")
+    });
+
+    // Deleting the user puts the connection into the server's queue of clients to free.
+    let thread = Hung::thread(cluster.server(leader).pid().expect("a running node"), "io_thd_1");
+    drop(node);
+    sleep(millis(200));
+    admin.send("ACL DELUSER bob");
+    sleep(millis(200));
+    drop(thread);
+    admin.expect(":1\r\n");
+    assert_eq!(admin.run("PING"), "+PONG\r\n");
 }
 
 /// One step of the self-test marks the feed's client as protected. If an I/O thread is parsing a command of that client

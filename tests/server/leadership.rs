@@ -272,7 +272,7 @@ fn a_target_that_stands_still_costs_a_wait_and_the_leader_leads_on() {
 
 /// Pauses `target`, which has converged, asks for a hand-over to it, and returns when the leader executes nothing any more.
 /// That is not yet so when the hand-over begins: it first lets open transactions end.
-fn seal(cluster: &mut Cluster, leader: usize, target: usize, asking: &mut Connection) {
+pub fn seal(cluster: &mut Cluster, leader: usize, target: usize, asking: &mut Connection) {
     let (id, mut probing) = (cluster.id(target).to_string(), cluster.connect(leader));
     probing.set_timeout(seconds(1)).expect("a timeout");
     cluster.server(target).pause();
