@@ -2,6 +2,7 @@
 
 use crate::gateway;
 use crate::gateway_readiness::Relay;
+use crate::gateway_writes::is_checked;
 use cluster::{
     CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, free_port, millis, seconds, serial, wait_for,
 };
@@ -35,16 +36,22 @@ fn endorsed_read_needs_no_round_and_frees_neither_other_reads_nor_uncommitted_va
     let (ids, leader, follower) = (cluster.ids(), cluster.serving_leader(), cluster.follower());
     assert_eq!(endorsed_at(&mut cluster, follower), 5);
     cluster.stall_commits(&ids, leader);
-    let mut writer = cluster.connect(leader);
-    cluster.send_until_logged(leader, &mut writer, &["SET written 1"]);
     let mut at_leader = send(cluster.connect(leader), &["GET", "key"]);
     let held_clients = |count| {
         wait_for("held clients", seconds(10), || cluster.number(leader, "raft_held_clients") == count)
     };
-    held_clients(2);
-
+    held_clients(1);
     assert_eq!(cluster.connect(follower).run("GET key").text(), "value");
+    held_clients(1);
+
+    let mut writer = cluster.connect(leader);
+    cluster.send_until_logged(leader, &mut writer, &["SET written 1"]);
     held_clients(2);
+    // On an unchecked server no read passes a write.
+    if is_checked(&cluster) {
+        assert_eq!(cluster.connect(follower).run("GET key").text(), "value");
+        held_clients(2);
+    }
     let mut of_written = send(cluster.connect(follower), &["GET", "written"]);
     held_clients(3);
 

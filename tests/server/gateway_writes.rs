@@ -22,7 +22,7 @@ fn small_cluster() -> (Cluster, Server) {
     (cluster, gateway)
 }
 
-fn is_checked(cluster: &Cluster) -> bool {
+pub fn is_checked(cluster: &Cluster) -> bool {
     cluster.field(0, "raft_server_checked") == "yes"
 }
 
