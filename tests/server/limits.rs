@@ -6,7 +6,7 @@ use cluster::load::noise;
 use cluster::machine::{Machine, in_private_network, name_machines};
 use cluster::{
     CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, millis, seconds, serial,
-    wait_for,
+    server_name, wait_for,
 };
 
 /// The lowest limits that a server accepts, and an output limit below the size of the server's output blocks.
@@ -73,7 +73,12 @@ fn gateway_skips_an_entry_that_no_member_can_send() {
 #[test]
 fn self_test_capture_and_feed_work_with_the_lowest_limits() {
     let _serial = serial(seconds(180));
-    let mut cluster = Cluster::start_with(&Options { server_arguments: Some(LOW_LIMITS.into()), ..calm(2) });
+    // An unchecked server leads only if its self-test can send a large reply.
+    let limits = match server_name() {
+        "valkey-9.9" => LOW_LIMITS.replace("normal 8kb", "normal 64kb"),
+        _ => LOW_LIMITS.into(),
+    };
+    let mut cluster = Cluster::start_with(&Options { server_arguments: Some(limits), ..calm(2) });
     assert_eq!(cluster.client().repeat(&["EVAL", LARGE_WRITE, "1", "large", "3000000"]).integer(), 1);
     cluster.wait_converged();
     let follower = cluster.follower();
