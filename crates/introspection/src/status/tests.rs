@@ -376,6 +376,9 @@ fn leader_without_tls_is_told_to_hand_over_and_no_firewall_is_blamed() {
     status.members[2].reported.preflight.ineligibility = None;
     let hand_over = "redis-cli -h host-2 -p 6379 RAFT.TRANSFER_LEADER host-3:6379";
     assert!(advised(&status).contains(hand_over));
+    status.members[1].reported.unanswered = Some(Unanswered::Busy);
+    let advice = advised(&status);
+    assert!(advice.contains(hand_over) && advice.contains("SCRIPT KILL"), "{advice}");
     assert!(!advised(&with_dead(status, 3)).contains(hand_over));
 }
 

@@ -32,7 +32,8 @@ impl Advice<'_> {
             )),
             Some(Outage::Electing) => Some(self.during_election()),
         };
-        overview.members.iter().flat_map(|assessed| self.for_member(assessed)).chain(last).collect()
+        let for_members = overview.members.iter().flat_map(|assessed| self.for_member(assessed));
+        for_members.chain(self.for_leader_without_tls()).chain(last).collect()
     }
 
     fn outside_cluster(&self) -> Vec<Step> {

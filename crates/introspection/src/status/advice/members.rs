@@ -186,14 +186,13 @@ impl Advice<'_> {
 
     fn for_unanswered(&self, addr: &str, unanswered: &Unanswered) -> Option<Step> {
         let leader = self.overview.status.leader()?;
-        let is_plain = leader.reported.preflight.ineligibility == Some(Ineligibility::PlainPort);
         Some(match unanswered {
             Unanswered::Busy => return self.for_ineligibility(addr, Ineligibility::Busy),
             // The leader itself gives this advice for every pause.
             Unanswered::Paused if self.overview.status.is_master() => return None,
             Unanswered::Paused => step("To end the pause at the leader:", [self.cli(addr, "CLIENT UNPAUSE")]),
-            // The advice for the leader covers this.
-            Unanswered::Forwarded(_) if is_plain => return None,
+            // `for_leader_without_tls` covers this.
+            Unanswered::Forwarded(_) if announces_plain_port(leader) => return None,
             Unanswered::Forwarded(_) => step(
                 format!(
                     "Open the way from {addr} to the leader's port for clients. On the host of {addr}, this must answer:"
@@ -210,14 +209,15 @@ impl Advice<'_> {
     }
 
     /// Nodes that forward over TLS cannot reach a leader that announces its plain port.
-    fn for_leader_without_tls(&self, leader: &str) -> Step {
+    pub(super) fn for_leader_without_tls(&self) -> Option<Step> {
+        let leader = &self.overview.status.leader().filter(|leader| announces_plain_port(leader))?.addr;
         let cause = format!("No node can forward to the leader {leader}, because that port has no TLS.");
         let can_lead = |assessed: &&AssessedMember| {
             assessed.member.voting
                 && assessed.contribution() == Contribution::Leads
                 && assessed.member.reported.preflight.ineligibility.is_none()
         };
-        match self.overview.members.iter().find(can_lead) {
+        Some(match self.overview.members.iter().find(can_lead) {
             Some(successor) => step(
                 format!("{cause} Hand over to another node:"),
                 [cli(leader, false, &format!("RAFT.TRANSFER_LEADER {}", successor.member.addr))],
@@ -226,7 +226,7 @@ impl Advice<'_> {
                 format!("{cause} Restart one follower with its tls-port in raft.addr, and hand over to it."),
                 [],
             ),
-        }
+        })
     }
 
     fn for_lag(&self, addr: &str) -> Step {
@@ -250,9 +250,6 @@ impl Advice<'_> {
             Ineligibility::Busy => {
                 ("end the script, or look the command up afterwards:", &["SCRIPT KILL", "SLOWLOG GET 3"])
             }
-            Ineligibility::PlainPort if self.overview.status.leader().is_some_and(|it| it.addr == addr) => {
-                return Some(self.for_leader_without_tls(addr));
-            }
             // These reasons not to lead end by themselves, or their own message says what to do.
             Ineligibility::Shutdown
             | Ineligibility::Loading
@@ -263,6 +260,10 @@ impl Advice<'_> {
         };
         Some(step(format!("At {addr}, {text}"), commands.iter().map(|command| self.cli(addr, command))))
     }
+}
+
+fn announces_plain_port(member: &MemberStatus) -> bool {
+    member.reported.preflight.ineligibility == Some(Ineligibility::PlainPort)
 }
 
 /// The shell command that tests a peer port. That port answers `PING` without TLS, and does not know `AUTH`.
