@@ -171,7 +171,9 @@ fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
     restart(mended, format!("addr=127.0.0.1:{port} tls-enabled=yes"));
     let (leader, hand_over) = (&nodes[0].0, format!("RAFT.TRANSFER_LEADER 127.0.0.1:{}", nodes[2].1));
     wait_reply(leader, "RAFT.STATUS", &[&format!("redis-cli -h 127.0.0.1 -p {} {hand_over}", leader.port())]);
-    assert!(is_handed_over(&leader.connect().run(&hand_over)));
+    // Without a target the leader chooses the same node.
+    let reply = leader.connect().run("RAFT.TRANSFER_LEADER");
+    assert!(is_handed_over(&reply), "{reply:?}");
     nodes[2].0.wait_leading();
     for (server, _) in &nodes {
         assert_eq!(server.connect().run("GET key").text(), "value");
