@@ -180,12 +180,12 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
     });
 }
 
-/// Connects until the server gives the connection a fitting id.
-fn client_with_id(socket: &Path, fits: impl Fn(u64) -> bool) -> (Client, u64) {
+/// Connects again and again, until the connection has a client id that `accepts` accepts.
+fn client_with_id(socket: &Path, accepts: impl Fn(u64) -> bool) -> (Client, u64) {
     loop {
         let mut client = Client::unix(socket);
         let id = client.run("CLIENT ID").trim_end().trim_start_matches(':').parse().expect("a number");
-        if fits(id) {
+        if accepts(id) {
             return (client, id);
         }
     }
@@ -194,7 +194,7 @@ fn client_with_id(socket: &Path, fits: impl Fn(u64) -> bool) -> (Client, u64) {
 /// Valkey 9.0 frees a client even if the main thread has not seen the result of that client's last write. The module then
 /// collects the unsent replies for a receipt, and the failed write must not make the server free the client again.
 #[test]
-fn forwarded_connection_that_breaks_under_a_thread_is_freed_once() {
+fn server_survives_a_forwarded_connection_that_breaks_while_an_io_thread_writes() {
     const READS: usize = 10_000;
     let _serial = serial(seconds(120));
     let mut cluster = Cluster::start_with(&Options {
