@@ -168,8 +168,8 @@ fn gateways_of_both_releases_hide_an_upgrade_of_the_members_and_the_way_back() {
         subscribers.iter_mut().for_each(|it| assert_eq!(next_message(it), step.to_string()));
         clients.iter().for_each(|clients| clients.wait_for_more(50));
     }
-    for clients in clients {
-        let accounts = clients.stop_within("an upgrade behind a gateway", 2 * PATIENCE);
+    // The nodes converge only when the clients of both gateways have stopped.
+    for accounts in clients.map(|clients| clients.stop_within("an upgrade behind a gateway", 2 * PATIENCE)) {
         without_errors(&accounts);
         verify(&mut cluster, &accounts);
     }
