@@ -211,7 +211,7 @@ released_package() {
     mkdir -p "$built/generated" "$work/released"
     git archive "$(commit_of "$1")" | tar -x -C "$scratch/$1"
     install -s "target/released/$1/libredisraft.so" "$built/"
-    for file in raftlog-tool redis-raft-sandbox; do cp /bin/true "$built/$file"; done
+    for file in raftlog-tool redis-raft redis-raft-sandbox; do cp /bin/true "$built/$file"; done
     grep -o 'generated/[^"]*' "$scratch/$1/Cargo.toml" | while read -r file; do
         install -D -m 644 /dev/null "$built/${file/\*/raftlog-tool}"
     done
