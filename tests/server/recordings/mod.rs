@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 /// The releases that `recorder.rs` has recorded, each with the name of its directory.
 const RELEASES: &[(&str, Release)] =
-    &[("0.3.0", Release::V0_3), ("0.4.0", Release::V0_4), ("0.5.0", Release::V0_5)];
+    &[("0.3.0", Release::V0_3), ("0.4.0", Release::V0_4), ("0.5.0", Release::V0_5), ("0.6.0", Release::V0_6)];
 
 /// The release that made a recording. A recording lacks what later releases have added, on the wire and on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
