@@ -132,6 +132,16 @@ fn a_cluster_changes_over_to_tls_while_it_works() {
 
 #[test]
 fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
+    turn_on_tls_and_hand_over(true);
+}
+
+#[test]
+fn a_hand_over_without_a_target_chooses_the_node_that_announces_its_tls_port() {
+    turn_on_tls_and_hand_over(false);
+}
+
+/// With `names_target`, the hand-over is the command that `RAFT.STATUS` advises.
+fn turn_on_tls_and_hand_over(names_target: bool) {
     let _serial = serial(LIMIT);
     let authority = Authority::new();
     let arguments = format!("follower-proxy=yes leader-wait-ms=30000 {}", CALM.join(" "));
@@ -171,8 +181,7 @@ fn a_node_that_announces_its_plain_port_says_that_nothing_is_forwarded_to_it() {
     restart(mended, format!("addr=127.0.0.1:{port} tls-enabled=yes"));
     let (leader, hand_over) = (&nodes[0].0, format!("RAFT.TRANSFER_LEADER 127.0.0.1:{}", nodes[2].1));
     wait_reply(leader, "RAFT.STATUS", &[&format!("redis-cli -h 127.0.0.1 -p {} {hand_over}", leader.port())]);
-    // Without a target the leader chooses the same node.
-    let reply = leader.connect().run("RAFT.TRANSFER_LEADER");
+    let reply = leader.connect().run(if names_target { &hand_over } else { "RAFT.TRANSFER_LEADER" });
     assert!(is_handed_over(&reply), "{reply:?}");
     nodes[2].0.wait_leading();
     for (server, _) in &nodes {
