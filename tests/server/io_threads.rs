@@ -180,12 +180,21 @@ fn reply_of_unknown_length_survives_an_earlier_write_of_a_thread() {
     });
 }
 
-/// Connects again and again, until the connection has a client id that `accepts` accepts.
-fn client_with_id(socket: &Path, accepts: impl Fn(u64) -> bool) -> (Client, u64) {
+/// Starts a cluster whose servers have I/O threads, and also listen on the Unix socket `socket` in their directories.
+fn start_with_unix_socket(server: &str) -> Cluster {
+    Cluster::start_with(&Options {
+        server_arguments: Some("--unixsocket socket".into()),
+        ..with_threads(Some(fetched_server(server)))
+    })
+}
+
+/// Returns a client that the I/O thread with this number (1 or 2) serves, and the client's id. Valkey gives even ids to
+/// thread 1 and odd ids to thread 2, so this reconnects until the id fits.
+fn client_of_thread(socket: &Path, thread: u64) -> (Client, u64) {
     loop {
         let mut client = Client::unix(socket);
-        let id = client.run("CLIENT ID").trim_end().trim_start_matches(':').parse().expect("a number");
-        if accepts(id) {
+        let id: u64 = client.run("CLIENT ID").trim_end().trim_start_matches(':').parse().expect("a number");
+        if id % 2 + 1 == thread {
             return (client, id);
         }
     }
@@ -197,17 +206,14 @@ fn client_with_id(socket: &Path, accepts: impl Fn(u64) -> bool) -> (Client, u64)
 fn server_survives_a_forwarded_connection_that_breaks_while_an_io_thread_writes() {
     const READS: usize = 10_000;
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_with(&Options {
-        server_arguments: Some("--unixsocket socket".into()),
-        ..with_threads(Some(fetched_server("valkey-9.0")))
-    });
+    let mut cluster = start_with_unix_socket("valkey-9.0");
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (identity, mut asking) = (identity_of(&cluster, leader), cluster.connect(leader));
     assert!(asking.run("ACL SETUSER bob on nopass +@all ~*").is_ok());
 
-    // The test plays a forwarding node. Clients with even ids have the first thread, and the second also polls.
+    // The test plays a forwarding node. It stops thread 1 later, because the server also needs thread 2 to poll sockets.
     let socket = cluster.server_at(leader).directory().join("socket");
-    let (mut node, id) = client_with_id(&socket, |id| id % 2 == 0);
+    let (mut node, id) = client_of_thread(&socket, 1);
     let reply = node.run("RAFT.FORWARD PIPELINE");
     let nonce = reply.lines().last().expect("a nonce").trim_start_matches('+');
     let session = ForwardedSession { user: b"bob".to_vec(), ..ForwardedSession::publisher() };
@@ -228,7 +234,7 @@ fn server_survives_a_forwarded_connection_that_breaks_while_an_io_thread_writes(
     assert!(has_handed_over);
 
     // The node does not read, so the redirections fill its socket.
-    let (mut admin, _) = client_with_id(&socket, |id| id % 2 == 1);
+    let (mut admin, _) = client_of_thread(&socket, 2);
     node.send_raw(&encode(&["GET", "key"]).repeat(READS));
     wait_for("the redirections", PATIENCE, || {
         node.push();
@@ -258,10 +264,7 @@ fn server_survives_a_forwarded_connection_that_breaks_while_an_io_thread_writes(
 fn unchecked_server_tests_itself_while_a_thread_reads_the_feed() {
     const REPLAYED: usize = 50_000;
     let _serial = serial(seconds(240));
-    let mut cluster = Cluster::start_with(&Options {
-        server_arguments: Some("--unixsocket socket".into()),
-        ..with_threads(Some(fetched_server("valkey-unchecked")))
-    });
+    let mut cluster = start_with_unix_socket("valkey-unchecked");
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut writer = cluster.connect(leader);
     writer.send_raw(&encode(&["SET", "replayed", "x"]).repeat(REPLAYED)).expect("sent");
