@@ -129,7 +129,7 @@ pub struct Known {
     pub shows: Shows,
     /// An ordinary read or write, which can take the filter's fast path.
     pub is_plain: bool,
-    /// Some forms of the command are replicated by their result.
+    /// With this number of words, some forms of the command have a [`results::Plan`].
     pub may_need_plan: bool,
     /// What a write of another module needs.
     pub care: Care,
@@ -189,6 +189,8 @@ struct Entry {
     /// The number of words including the name, as in `COMMAND`: exact if positive, a minimum if negative.
     arity: i64,
     known: Known,
+    /// Decides [`Known::may_need_plan`] at each lookup.
+    fewest_planned_words: usize,
     /// The subcommands by their lower-case name, or `None` if the command has none.
     subcommands: Option<Names>,
 }
@@ -200,6 +202,8 @@ pub struct CommandTable {
     entries: Names,
     /// The lower-case options of `XREAD` and `XREADGROUP`, each with its number of words including its name.
     stream_options: Vec<(Box<[u8]>, usize)>,
+    /// The lower-case options of `SET`.
+    set_options: Vec<Box<[u8]>>,
 }
 
 /// The stream options that every supported server has.
@@ -223,20 +227,26 @@ impl CommandTable {
         }
         let stream_options =
             STREAM_OPTIONS.map(|(name, words)| (name.as_bytes().into(), words)).into_iter().collect();
-        Ok(CommandTable { entries, stream_options })
+        Ok(CommandTable { entries, stream_options, set_options: Vec::new() })
     }
 
-    /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP`.
+    /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP SET`.
     pub fn learn_options(&mut self, docs: &Reply) {
-        for name in ["xread", "xreadgroup"] {
+        let options_of = |name| {
             let arguments = docs.field(name).and_then(|command| command.field("arguments"));
-            let Some(Reply::Array(arguments)) = arguments else { continue };
-            for (option, words) in arguments.iter().flat_map(options) {
-                if !self.stream_options.iter().any(|(known, _)| **known == *option) {
-                    self.stream_options.push((option, words));
-                }
+            arguments.map_or(&[][..], Reply::elements).iter().flat_map(options)
+        };
+        for (option, words) in options_of("xread").chain(options_of("xreadgroup")) {
+            if !self.stream_options.iter().any(|(known, _)| **known == *option) {
+                self.stream_options.push((option, words));
             }
         }
+        self.set_options = options_of("set").map(|(option, _)| option).collect();
+    }
+
+    /// Whether this server's `SET` has the option, which is named in lower case.
+    pub fn set_has_option(&self, name: &str) -> bool {
+        self.set_options.iter().any(|option| **option == *name.as_bytes())
     }
 
     /// Whether a command of class [`Class::Blocking`] may wait. `XREAD` and `XREADGROUP` need the option `BLOCK` before
@@ -299,7 +309,10 @@ impl CommandTable {
             Ok(exact) => argc == exact,
             Err(_) => argc as u64 >= entry.arity.unsigned_abs(),
         };
-        if enough { entry.known } else { Known::UNKNOWN }
+        match enough {
+            true => Known { may_need_plan: argc >= entry.fewest_planned_words, ..entry.known },
+            false => Known::UNKNOWN,
+        }
     }
 
     pub fn has(&self, name: &str) -> bool {
@@ -447,14 +460,15 @@ fn parse_entry(command: &Reply, ignored: &[String]) -> Option<(String, Entry)> {
         takes_job: class.is_data() && takes_job(name.as_bytes()),
         shows,
         is_plain,
-        may_need_plan: results::may_need_plan(&name),
+        may_need_plan: false,
         care: if has_flag("module") && class.writes() { Care::of(&name) } else { Care::NONE },
         denies_scripts: has_flag("noscript"),
         keys,
         has_movable_keys: has_flag("movablekeys"),
         rule: Rule::of(&name),
     };
-    Some((name, Entry { arity: *arity, known, subcommands }))
+    let fewest_planned_words = results::fewest_planned_words(&name);
+    Some((name, Entry { arity: *arity, known, fewest_planned_words, subcommands }))
 }
 
 /// Whether the key specifications describe only words that route a command, such as the channel of `SPUBLISH`.

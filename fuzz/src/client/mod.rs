@@ -132,18 +132,22 @@ fn logins(words: &[&[u8]]) {
 
 /// The module reads the words that a plan names, before the server has checked more than their number.
 fn results(words: &[&[u8]]) {
-    use redisraft_frontend::replay::results::{Plan, Planner, may_need_plan};
+    use redisraft_frontend::replay::results::{Plan, Planner, fewest_planned_words};
     use redisraft_frontend::slots::rules::Rule;
     let name = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     if let Some(breach) = Rule::of(&name).and_then(|rule| rule.breach(words)) {
         one_short_line(breach.error());
     }
     let Some(plan) = Planner::of(None).plan(|at| words.get(at).copied(), true) else { return };
-    assert!(may_need_plan(&name));
+    assert!(words.len() >= fewest_planned_words(&name));
     let places = match plan {
         Plan::StoresList(at) | Plan::StoresSortedSet(at) | Plan::TrimsAckedTo(at) => vec![at],
+        Plan::TrimsBelow(at) | Plan::LivesTooLong(at) => vec![at],
+        Plan::StoresWeighted(places) | Plan::Omits(places) => places,
+        Plan::SetsIf(condition) => [condition.words, vec![condition.operand]].concat(),
+        Plan::Trims { min_id, .. } => min_id.into_iter().collect(),
         Plan::ChangesFields { fields, .. } => fields,
-        Plan::RemovesMembers | Plan::Trims { .. } => Vec::new(),
+        Plan::RemovesMembers | Plan::GrowsString | Plan::AlwaysReplicated | Plan::Refused(_) => Vec::new(),
     };
     assert!(words.len() < 2 || places.iter().all(|at| (1..words.len()).contains(at)), "{places:?}");
 }

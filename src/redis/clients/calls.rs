@@ -74,9 +74,9 @@ fn call_as<'c>(
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);
     let outer = state.executing.replace(true);
     let outer_plain = state.in_plain_call.replace(!scripts::is_writing(name.to_bytes()));
-    let reply = state.quirks.prepare(ctx, command).map(|()| {
+    let reply = state.quirks.prepare(ctx, command).and_then(|()| {
         match known.is_foreign && !once::is_named(name.to_bytes()) {
-            true => module_writes::call(ctx, state, care, name, how, command),
+            true => Ok(module_writes::call(ctx, state, care, name, how, command)),
             false => state.quirks.call(ctx, name, How { may_block: false, ..how }, command),
         }
     });

@@ -103,6 +103,7 @@ impl Quirks {
 
     /// Whether the server replicates this command wrongly or not at all. Such a command runs inside the module, even
     /// when a script calls it. `word` returns a word by its position. `is_queued`: the command runs at a later `EXEC`.
+    #[inline(never)] // the filter's fast path asks, and should stay short
     pub fn replicates_wrongly<'a>(
         &self,
         word: impl Fn(usize) -> Option<&'a [u8]> + Copy,
@@ -111,7 +112,7 @@ impl Quirks {
         match word(0).unwrap_or_default() {
             name if is(name, b"move") || is(name, b"copy") => self.misplaces_expiry,
             name if is(name, b"vadd") => self.hides_changed_vectors,
-            name => self.plan(word, is_queued).is_some() || self.table.borrow().needs_care(name, word(1)),
+            _ => self.plan(word, is_queued).is_some(),
         }
     }
 
@@ -122,7 +123,11 @@ impl Quirks {
 
     fn plan<'a>(&self, word: impl Fn(usize) -> Option<&'a [u8]> + Copy, is_queued: bool) -> Option<Plan> {
         let fields_expire = is_queued || self.has_field_expiry.get();
-        self.planner.plan(word, fields_expire).filter(|plan| self.has_all(&plan.needs()))
+        self.planner.plan(word, fields_expire).filter(|plan| match plan {
+            // A server that lacks the condition must refuse the command.
+            Plan::SetsIf(condition) if !self.table.borrow().set_has_option(condition.test.name) => false,
+            _ => plan.needs().is_none_or(|needs| self.has_all(&needs)),
+        })
     }
 
     /// Whether `rename-command` has left these commands. The load has warned of any that it has not.
@@ -130,11 +135,18 @@ impl Quirks {
         needs.commands.iter().all(|name| self.table.borrow().has(name))
     }
 
-    /// Like [`Ctx::call_as`] for `command`, one of the server's own, whose first word is `name`.
-    pub fn call<'c>(&self, ctx: &'c Ctx, name: &CStr, how: How, command: &[&Str]) -> Option<CallReply<'c>> {
+    /// Like [`Ctx::call_as`] for `command`, one of the server's own, whose first word is `name`. On `Err`, reply with the error.
+    pub fn call<'c>(
+        &self,
+        ctx: &'c Ctx,
+        name: &CStr,
+        how: How,
+        command: &[&Str],
+    ) -> Result<Option<CallReply<'c>>, &'static str> {
         match self.plan(|at| command.get(at).map(|word| word.bytes()), false) {
-            Some(plan) => results::call(ctx, plan, name, how, command),
-            None => ctx.call_as(how, name, &command[1..]),
+            Some(Plan::Refused(error)) => Err(error),
+            Some(plan) => Ok(results::call(ctx, plan, name, how, command)),
+            None => Ok(ctx.call_as(how, name, &command[1..])),
         }
     }
 

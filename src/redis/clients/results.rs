@@ -3,7 +3,9 @@
 //! The clock stands still within one command, so the reads before and after it see the same keys and fields as expired.
 
 use crate::redis::sys::api::{CallReply, Ctx, How, OwnedStr, Str};
-use redisraft_frontend::replay::results::{Field, Plan, field_effects, removed};
+use redisraft_frontend::replay::conditions::Condition;
+use redisraft_frontend::replay::results::{Field, LONGEST_LIFE_MS, Plan, field_effects, removed};
+use redisraft_frontend::replay::trim_bounds;
 use redisraft_resp::{Part, Reply, parse_part};
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
@@ -16,8 +18,21 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
     assert!(how.replicates, "only a write has a plan");
     let replicated = || ctx.call_as(how, name, &command[1..]);
     let unreplicated = || ctx.call_as(How { replicates: false, ..how }, name, &command[1..]);
+    let with_word = |at: usize, word: String| {
+        let (mut words, word) = (command.to_vec(), OwnedStr::new(word));
+        words[at] = &word;
+        ctx.call_as(how, name, &words[1..])
+    };
+    let without = |omitted: &[usize]| {
+        // The positions ascend.
+        let kept = (1..command.len()).filter(|at| omitted.binary_search(at).is_err());
+        ctx.call_as(how, name, &kept.map(|at| command[at]).collect::<Vec<_>>())
+    };
     let key = command.get(1).map_or(&[][..], |key| key.bytes());
     let length = || integer(ctx, &[b"XLEN", key]);
+    let trimmed_below = |at: usize| {
+        safe_bound(ctx, key, command[at].bytes()).map_or_else(replicated, |bound| with_word(at, bound))
+    };
     let adds_entry = name.to_bytes().eq_ignore_ascii_case(b"xadd");
     match plan {
         Plan::StoresList(at) | Plan::StoresSortedSet(at) => {
@@ -27,6 +42,10 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             }
             Some(reply)
         }
+        Plan::StoresWeighted(keys) if keys.iter().any(|at| has_infinite_score(ctx, command[*at].bytes())) => {
+            call(ctx, Plan::StoresSortedSet(1), name, how, command)
+        }
+        Plan::StoresWeighted(_) => replicated(),
         Plan::RemovesMembers if has_one_score(ctx, key) => replicated(),
         Plan::RemovesMembers => {
             let members = || strings(ctx, &[b"ZRANGE", key, b"0", b"-1"]);
@@ -47,8 +66,9 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             }
             reply
         }
-        Plan::Trims { only_acked } => {
-            let (before, reply, after) = (length(), replicated()?, length());
+        Plan::TrimsBelow(at) => trimmed_below(at),
+        Plan::Trims { only_acked, min_id } => {
+            let (before, reply, after) = (length(), min_id.map_or_else(replicated, trimmed_below)?, length());
             if !reply.is_error() && before > 0 && after < before + i64::from(adds_entry) {
                 complete_trim(ctx, key, after, only_acked);
             }
@@ -56,9 +76,7 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
         }
         Plan::TrimsAckedTo(at) if adds_entry => {
             // The entry is added first, with a length that no stream reaches. The server still checks all options.
-            let (mut words, unlimited) = (command.to_vec(), OwnedStr::new(i64::MAX.to_string().as_bytes()));
-            words[at] = &unlimited;
-            let (before, reply) = (length(), ctx.call_as(how, name, &words[1..])?);
+            let (before, reply) = (length(), with_word(at, i64::MAX.to_string())?);
             // An `XADD` that adds no entry, such as a duplicate with `IDMP`, does not trim either.
             if length() > before
                 && integer(ctx, &[b"XTRIM", key, b"MAXLEN", command[at].bytes(), b"ACKED"]) > 0
@@ -74,7 +92,44 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             }
             Some(reply)
         }
+        Plan::SetsIf(condition) if holds(ctx, &condition, command) => without(&condition.words),
+        Plan::SetsIf(_) => replicated(),
+        Plan::GrowsString => {
+            let length = || ctx.peek(key).and_then(|(_, length)| length).unwrap_or(0);
+            let (before, reply, after) = (length(), replicated()?, length());
+            if after > before && reply.to_reply().elements().contains(&Reply::Nil) {
+                let last_bit = (after * 8 - 1).to_string();
+                replicate(ctx, &[b"BITFIELD", key, b"INCRBY", b"u1", last_bit.as_bytes(), b"0"]);
+                ctx.signal_modified(ctx.selected_database(), command[1]);
+            }
+            Some(reply)
+        }
+        Plan::AlwaysReplicated => unreplicated().inspect(|reply| {
+            if !reply.is_error() {
+                ctx.replicate(name, &command[1..]);
+            }
+        }),
+        Plan::Omits(words) => without(&words),
+        Plan::LivesTooLong(at) => with_word(at, LONGEST_LIFE_MS.to_string()),
+        Plan::Refused(_) => unreachable!("the caller gives the error"),
     }
+}
+
+/// False if the key has another type, which the server then reports.
+fn holds(ctx: &Ctx, condition: &Condition, command: &[&Str]) -> bool {
+    let read: &[u8] = if condition.test.compares_digest { b"DIGEST" } else { b"GET" };
+    ask(ctx, &[read, command[1].bytes()]).is_some_and(|found| {
+        condition.test.holds((!found.is_null()).then(|| found.bytes()), command[condition.operand].bytes())
+    })
+}
+
+/// The `MINID` that trims the same entries as `bound`, and empties no block. Returns `None` if `bound` stays as it is.
+fn safe_bound(ctx: &Ctx, key: &[u8], bound: &[u8]) -> Option<String> {
+    ids(ctx, &[b"XRANGE", key, bound, b"+", b"COUNT", b"1"]).pop().or_else(|| {
+        ctx.peek(key)?; // an error of `XINFO` would be counted in `INFO errorstats`
+        let stream = ask(ctx, &[b"XINFO", b"STREAM", key])?.to_reply();
+        trim_bounds::beyond(stream.field("last-generated-id")?.bytes()?, bound)
+    })
 }
 
 /// Runs a command whatever the client's rights, and does not replicate it.
@@ -132,10 +187,19 @@ fn replicate_stored(ctx: &Ctx, key: &[u8], is_list: bool) {
     }
 }
 
+/// The lowest and the highest score of a sorted set.
+fn outer_scores(ctx: &Ctx, key: &[u8]) -> [Option<Vec<u8>>; 2] {
+    [&b"0"[..], b"-1"].map(|rank| strings(ctx, &[b"ZRANGE", key, rank, rank, b"WITHSCORES"]).pop())
+}
+
 /// Whether the members of the sorted set are in lexical order, as the commands by that order assume.
 fn has_one_score(ctx: &Ctx, key: &[u8]) -> bool {
-    let score = |rank: &[u8]| strings(ctx, &[b"ZRANGE", key, rank, rank, b"WITHSCORES"]).pop();
-    score(b"0") == score(b"-1")
+    let [lowest, highest] = outer_scores(ctx, key);
+    lowest == highest
+}
+
+fn has_infinite_score(ctx: &Ctx, key: &[u8]) -> bool {
+    outer_scores(ctx, key).iter().flatten().any(|score| score.ends_with(b"inf"))
 }
 
 /// Empty if the key has another type. On Redis, reading the values deletes the expired ones among the fields on all nodes.

@@ -41,8 +41,11 @@ fn examine(filter: &Filter, command: &mut Filtered) {
     let word = |at| command.word(at).unwrap_or_default();
     lone_multi::goes_on(&state.clients, || command.sender_id(), word(0));
     mirror::note(state, command);
-    let is_corrected =
-        || command.count() > 1 && state.quirks.replicates_wrongly(|at| command.word(at), false);
+    let is_corrected = || {
+        command.count() > 1
+            && (state.quirks.replicates_wrongly(|at| command.word(at), false)
+                || state.table.borrow().needs_care(word(0), command.word(1)))
+    };
     if !state.in_plain_call.get() && is_corrected() && state.context.runs_script() && !output::is_yielding() {
         return wrap_in_script(state, command);
     }

@@ -178,11 +178,11 @@ pub fn dispatch(
 #[inline(always)]
 pub fn is_ordinary(command: &Known, client: &Client, admits: Admits, is: impl Fn(Fact) -> bool) -> bool {
     command.is_plain
-        && !command.may_need_plan
         && client.transaction.is_none()
         && admits == Admits::All
         && is(Fact::ShowsSenders)
         && !(is(Fact::IsImporting) || is(Fact::IsBusy) || is(Fact::IsPaused))
+        && !(command.may_need_plan && is(Fact::ReplicatesWrongly))
 }
 
 /// A node that does not lead answers as a replica of a Redis Cluster does: the first command that needs the leader aborts

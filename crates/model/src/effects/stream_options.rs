@@ -9,6 +9,8 @@ pub struct StreamOptions {
     pub is_approximate: bool,
     /// The number behind `MAXLEN`.
     pub max_length: Option<usize>,
+    /// The id behind `MINID`.
+    pub min_id: Option<usize>,
     /// `ACKED` (Redis 8.2): entries that a group still needs are not trimmed.
     pub only_acked: bool,
     /// `DELREF` (Redis 8.2): trimmed entries are no longer pending.
@@ -22,8 +24,11 @@ pub struct StreamOptions {
 }
 
 /// Whether `word` is `name` for the server, which compares options only up to a zero byte.
+#[inline]
 pub fn is_option(word: &[u8], name: &str) -> bool {
-    word.split(|byte| *byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
+    word.split_at_checked(name.len()).is_some_and(|(start, rest)| {
+        matches!(rest, [] | [0, ..]) && start.eq_ignore_ascii_case(name.as_bytes())
+    })
 }
 
 impl StreamOptions {
@@ -37,6 +42,7 @@ impl StreamOptions {
                 options.is_approximate = is(at + 1, "~");
                 let threshold = at + 1 + usize::from(options.is_approximate || is(at + 1, "="));
                 options.max_length = is(at, "maxlen").then_some(threshold);
+                options.min_id = is(at, "minid").then_some(threshold);
                 threshold + 1 - at
             } else if is(at, "limit") {
                 options.limits.push(at..at + 2);
