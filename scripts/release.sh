@@ -32,6 +32,7 @@ properties searches 10
 chaos-redis-8.8 searches 35
 chaos-valkey-9.1 searches 35
 fuzz searches 90
+commands searches 20
 apps searches 25
 clients searches 20
 long long-checks 30
@@ -125,6 +126,18 @@ search_inputs() {
     scripts/checks/fuzz.sh --seconds "$seconds"
 }
 
+# search_commands FIRST: on the installed server, and on each that scripts/servers.sh fetches.
+search_commands() {
+    local server status=0 search=(suite_test --test server -- effects::defects::search --nocapture)
+    local -x FIRST_SEED="$1" ROUNDS="${ROUNDS:-40}"
+    REDIS_SERVER=redis-server "${search[@]}" || status=1
+    for server in $(scripts/servers.sh --list); do
+        on "$server" "${search[@]}" || status=1
+    done
+    echo "FIRST_SEED=$1, $ROUNDS rounds"
+    return "$status"
+}
+
 # The last line that a check prints becomes the counts of its row.
 run_check() {
     local first
@@ -145,6 +158,7 @@ run_check() {
         ;;
     chaos-*) on "${1#chaos-}" scripts/checks/chaos.sh --minutes "${MINUTES:-30}" --keep-going --first "$first" ;;
     fuzz) search_inputs ;;
+    commands) search_commands "$first" ;;
     apps) on redis-8.8 scripts/checks/apps.sh ;;
     clients) on redis-8.8 scripts/checks/clients.sh ;;
     long) on redis-8.8 counted long_tests ;;

@@ -18,6 +18,7 @@ const GROUND: [&str; 5] = ["consensus", "resp", "storage", "text", "threads"];
 /// The other crates in `crates/`, from the lowest up. Each may import those that it lists. The root crate may import all.
 const ARROWS: &[(&str, &[&str])] = &[
     ("net", &[]),
+    ("search", &[]),
     ("model", &["net"]),
     ("gateway", &["net", "model"]),
     ("node", &["net", "model", "gateway"]),

@@ -5,7 +5,7 @@ pub struct Case {
     pub needs: &'static str,
     /// A `CONFIG SET` of each node, the leader first.
     pub settings: [&'static str; 2],
-    /// Follows the dataset of `PREPARE` and `HARD`. All short times to live are over afterwards.
+    /// Follows the dataset of `KEYS` and `HARD`. All short times to live are over afterwards.
     pub setup: &'static str,
     pub calls: &'static str,
 }

@@ -5,38 +5,23 @@
 //! equal weights, patterns, keys and fields that live a few milliseconds, other encodings on the leader, and a follower
 //! that executes the calls after these times.
 
-#[path = "../effects/arguments.rs"]
-pub mod arguments;
 #[path = "../effects/cases.rs"]
 mod cases;
+#[path = "../effects/defects.rs"]
+mod defects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use arguments::{Command, Generator, SHORT_LIFE_MS, Samples, find};
 use cluster::{
-    Cluster, Connection, Options, Server, Setup, Value, full_run, is_native, millis, number_of, parse_info,
-    seconds, serial, wait_for,
+    Cluster, Connection, Options, Server, Setup, Value, full_run, is_native, millis, number_of, seconds,
+    serial, wait_for,
 };
-
-pub const DESCRIBE: &str = include_str!("../effects/describe.lua");
-
-/// A library with one function that runs any command, and one that a command may call.
-const LIBRARY: &str = "#!lua name=effects\n\
-    redis.register_function('run', function(keys, words) return redis.call(unpack(words)) end)\n\
-    redis.register_function('append', function(keys) return redis.call('APPEND', keys[1], 'x') end)";
-
-/// The dataset that each command meets. `0` and `1` of a type are there, `1` for a limited time, and `2` is like `0`.
-const PREPARE: &str = "FLUSHALL;FUNCTION FLUSH;SET string:0 10;SET string:1 10 PX 9000000;SET string:2 text;RPUSH list:0 a b c;RPUSH list:1 a b;\
-    RPUSH list:2 c b a n;SADD set:0 a b c;SADD set:1 b c n;SADD set:2 1 2 3;ZADD zset:0 1 a 2 b 3 c;ZADD zset:1 1 b 2 n;\
-    ZADD zset:2 0 a 0 b 0 c;HSET hash:0 a 1 b 2 n 3;HSET hash:1 a x b y;HSET hash:2 a 1;HPEXPIRE hash:2 9000000 FIELDS 1 a;\
-    HPEXPIRE hash:0 9000000 FIELDS 1 b;XADD stream:0 1-1 a 1;XADD stream:0 2-1 a 2;XADD stream:0 3-1 a 3;\
-    XGROUP CREATE stream:0 g 0;XREADGROUP GROUP g c COUNT 2 STREAMS stream:0 >;XADD stream:1 1-1 a 1;XADD stream:1 2-1 a 1;\
-    XGROUP CREATE stream:1 g 0;XREADGROUP GROUP g d STREAMS stream:1 >;XADD stream:2 1-1 a 1;XGROUP CREATE stream:2 g $;\
-    GEOADD geo:0 13.3 38.1 a 15.1 37.5 b;GEOADD geo:1 13.3 38.1 c;GEOADD geo:2 15.1 37.5 n;PFADD hyperloglog:0 a b c;\
-    PFADD hyperloglog:1 a;PFADD hyperloglog:2 x y;VADD vectorset:0 VALUES 2 1 0 a;VADD vectorset:0 VALUES 2 0 1 b;\
-    VADD vectorset:1 VALUES 2 1 1 a;ARSET array:0 0 a b c;ARSET array:1 5 a;ARSET array:2 0 x;PEXPIRE list:1 9000000;\
-    PEXPIRE set:1 9000000;PEXPIRE zset:1 9000000;PEXPIRE hash:1 9000000;PEXPIRE stream:1 9000000";
+use redisraft_resp::Reply;
+use redisraft_search::arguments::{Generator, SHORT_LIFE_MS, Samples};
+use redisraft_search::commands::{self, Command};
+use redisraft_search::dataset::{KEYS, LIBRARY, commands_of, describe, unreplicated};
+use redisraft_search::trial::{FORMS, Form};
 
 /// Added for hard calls: equal weights, members whose scores contradict their names, and keys and fields that are about to expire.
 const HARD: &str = "SADD set:2 d e f g h i j k l m 0;MSET weight:a x weight:b x weight:d x weight:e y weight:f y weight:g x;\
@@ -45,47 +30,39 @@ const HARD: &str = "SADD set:2 d e f g h i j k l m 0;MSET weight:a x weight:b x 
     HPEXPIRE hash:2 1 FIELDS 2 gone a;PEXPIRE hash:2 9000000;PEXPIRE string:1 3;PEXPIRE list:1 3;PEXPIRE set:1 3;PEXPIRE zset:1 3;\
     PEXPIRE stream:1 3;PEXPIRE geo:1 3;PEXPIRE hyperloglog:1 3;PEXPIRE weight:a 1";
 
-/// Writing commands that are not called here, each with the reason.
-const NOT_CALLED: [(&str, &str); 4] = [
-    ("migrate", "needs another server"),
-    ("restore-asking", "is for nodes of a cluster of Redis"),
-    ("trimslots", "is for nodes of a cluster of Redis"),
-    ("cluster|flushslot", "is answered by the module"),
-];
-
 /// Some commands change something only with an option that is not drawn each time, such as `GEORADIUS .. STORE`.
 const MOST_WITHOUT_EFFECT: usize = 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
-    Alone,
-    Transaction,
-    Script,
-    Function,
+/// Calls `command` in this form, and returns its own reply.
+fn call_in(form: Form, connection: &mut Connection, command: &[Vec<u8>]) -> Value {
+    let mut replies: Vec<_> =
+        form.wrap(command).iter().map(|words| connection.call(words).expect("a reply")).collect();
+    match replies.pop().expect("each form has a command") {
+        Value::Array(mut replies) if form == Form::Transaction => replies.remove(0),
+        reply => reply,
+    }
 }
 
-const FORMS: [Form; 4] = [Form::Alone, Form::Transaction, Form::Script, Form::Function];
+/// The value behind `name` in a map, which is an array of names and values in turn.
+pub fn find<'v>(map: &'v Value, name: &str) -> Option<&'v Value> {
+    map.array().chunks(2).find(|pair| pair[0].text().eq_ignore_ascii_case(name)).map(|pair| &pair[1])
+}
 
-impl Form {
-    fn run(self, connection: &mut Connection, command: &[Vec<u8>]) -> Value {
-        let with = |words: &[&str]| -> Vec<Vec<u8>> {
-            words.iter().map(|word| word.as_bytes().to_vec()).chain(command.iter().cloned()).collect()
-        };
-        let mut call = |words: &[Vec<u8>]| connection.call(words).expect("a reply");
-        match self {
-            Self::Alone => call(command),
-            Self::Script => call(&with(&["EVAL", "return redis.call(unpack(ARGV))", "0"])),
-            Self::Function => call(&with(&["FCALL", "run", "0"])),
-            Self::Transaction => {
-                call(&[b"MULTI".to_vec()]);
-                call(command);
-                match call(&[b"EXEC".to_vec()]) {
-                    Value::Array(mut replies) => replies.remove(0),
-                    aborted => aborted,
-                }
-            }
-        }
+/// The harness reads replies with a parser of its own.
+pub fn to_reply(value: &Value) -> Reply {
+    match value {
+        Value::Nil => Reply::Nil,
+        Value::Status(text) => Reply::Status(text.clone()),
+        Value::Error(text) => Reply::Error(text.clone()),
+        Value::Integer(number) => Reply::Integer(*number),
+        Value::Bulk(bytes) => Reply::Bulk(bytes.clone()),
+        Value::Array(values) => Reply::Array(values.iter().map(to_reply).collect()),
     }
+}
+
+/// The command with which a node describes the keys of the drawn calls in its own dataset.
+pub fn description(left_out: &[&str]) -> Vec<String> {
+    [vec!["RAFT.DEBUG".to_owned(), "EXEC".to_owned()], describe("*:*", 3, left_out)].concat()
 }
 
 /// Nodes that hold different things after some calls of one command.
@@ -116,10 +93,6 @@ impl fmt::Display for Difference {
     }
 }
 
-pub fn commands_of(lines: &str) -> Vec<Vec<Vec<u8>>> {
-    lines.split_terminator(';').map(|line| line.split(' ').map(Into::into).collect()).collect()
-}
-
 pub fn send_all(connection: &mut Connection, lines: &str) {
     let commands = commands_of(lines);
     commands.iter().for_each(|command| connection.send(command).expect("sent"));
@@ -128,7 +101,7 @@ pub fn send_all(connection: &mut Connection, lines: &str) {
 }
 
 pub fn prepare(connection: &mut Connection) {
-    send_all(connection, PREPARE);
+    send_all(connection, &format!("FLUSHALL;FUNCTION FLUSH;{KEYS}"));
     let loaded = connection.call(&["FUNCTION", "LOAD", "REPLACE", LIBRARY]).expect("a reply");
     assert_eq!(loaded.text(), "effects");
 }
@@ -138,8 +111,8 @@ struct Pair {
     /// Their own datasets, past Raft.
     views: [Connection; 2],
     barriers: u64,
-    /// Fields of streams and groups that the server does not replicate.
-    left_out: Vec<&'static str>,
+    /// The reply of `INFO server`.
+    server: String,
     /// The follower, if it is to execute the calls late. A third node commits them meanwhile.
     late: Option<usize>,
     cluster: Cluster,
@@ -153,14 +126,8 @@ impl Pair {
         let (leader, follower) = (cluster.leader(), cluster.follower());
         let views = [cluster.connect(leader), cluster.connect(follower)];
         let mut leader = cluster.connect(leader);
-        let info = parse_info(&leader.run("INFO server").text());
-        let left_out = match info["redis_version"].as_str() {
-            version if version.starts_with("7.0.") || version.starts_with("7.2.") => {
-                vec!["entries-read", "lag"]
-            }
-            _ => Vec::new(),
-        };
-        Self { leader, views, barriers: 0, left_out, late: (size > 2).then_some(follower), cluster }
+        let server = leader.run("INFO server").text();
+        Self { leader, views, barriers: 0, server, late: (size > 2).then_some(follower), cluster }
     }
 
     /// A pair whose nodes keep their values in different forms, and whose leader deletes only the expired keys and fields that a
@@ -200,16 +167,7 @@ impl Pair {
         wait_for("the follower to have executed it", seconds(20), || {
             follower.run("RAFT.DEBUG EXEC GET barrier").text() == barrier
         });
-        let question = ["RAFT.DEBUG", "EXEC", "EVAL_RO", DESCRIBE, "0"];
-        let of_command = match command {
-            // A consumer that gets nothing, or again what it has, does so on the leader alone.
-            "xreadgroup" => &["deliveries", "consumers"][..],
-            "xclaim" | "xautoclaim" => &["consumers"],
-            // Each node forgets the names of messages by its own clock and settings.
-            "xidmprecord" | "xadd" => &["pids-tracked", "iids-tracked", "iids-added", "iids-duplicates"],
-            _ => &[],
-        };
-        let question = [&question[..], &self.left_out, of_command, &["idmp-maxsize"]].concat();
+        let question = description(&unreplicated(&self.server, command));
         self.views.each_mut().map(|view| {
             let lines = view.call(&question).expect("a reply");
             let libraries = view.run("RAFT.DEBUG EXEC FUNCTION LIST WITHCODE");
@@ -224,39 +182,8 @@ impl Pair {
 
 /// The commands of the server that write, those that may, and on demand those that read.
 pub fn data_commands(connection: &mut Connection, reads_too: bool) -> Vec<Command> {
-    let mut names = Vec::new();
-    let table = connection.run("COMMAND");
-    let mut open: Vec<&Value> = table.array().iter().collect();
-    while let Some(entry) = open.pop() {
-        let parts = entry.array();
-        let flags: Vec<String> = parts[2].array().iter().map(Value::text).collect();
-        let name = parts[0].text().to_ascii_lowercase();
-        let writes = flags.iter().any(|flag| flag == "write" || flag == "may_replicate");
-        let may_write = ["eval", "evalsha", "fcall", "pfcount"].contains(&name.as_str());
-        let reads = reads_too && flags.iter().any(|flag| flag == "readonly");
-        match parts.get(9).map(Value::array) {
-            Some(subcommands) if !subcommands.is_empty() => open.extend(subcommands),
-            _ if writes || may_write || reads => names.push(name),
-            _ => {}
-        }
-    }
-    // Messages are no part of the dataset, and the module's own commands are for itself.
-    names.retain(|name| !["publish", "spublish"].contains(&name.as_str()) && !name.starts_with("raft"));
-    names.sort();
-    names
-        .iter()
-        .map(|name| {
-            let container = name.split('|').next().expect("a name");
-            let docs = connection.run(&format!("COMMAND DOCS {container}"));
-            let docs = find(&docs, container).cloned();
-            let is_part = name.contains('|');
-            let subcommands = docs.as_ref().filter(|_| is_part).and_then(|docs| find(docs, "subcommands"));
-            Command::new(
-                name,
-                if is_part { subcommands.and_then(|all| find(all, name)) } else { docs.as_ref() },
-            )
-        })
-        .collect()
+    let [table, docs] = ["COMMAND", "COMMAND DOCS"].map(|question| to_reply(&connection.run(question)));
+    commands::data_commands(&table, &docs, reads_too)
 }
 
 /// What templates need of the server.
@@ -304,7 +231,7 @@ fn try_command(
             let wanted = calls.len() + WANTED;
             for _ in 0..TRIES {
                 let words = generator.call(command, samples);
-                match form.run(leader, &words) {
+                match call_in(*form, leader, &words) {
                     Value::Error(error) => drop(coverage.errors.insert(command.name.clone(), error)),
                     _ => calls.push(format!("{form:?}: {}", String::from_utf8_lossy(&words.join(&b' ')))),
                 }
@@ -330,7 +257,7 @@ fn try_command(
 fn try_all(pair: &mut Pair, generator_of: fn(u64) -> Generator) -> (BTreeSet<String>, Coverage) {
     let mut commands = data_commands(&mut pair.leader, false);
     assert!(commands.len() > 100, "the server lists {} commands that write", commands.len());
-    commands.retain(|command| NOT_CALLED.iter().all(|(name, _)| *name != command.name));
+    commands.retain(Command::is_callable);
     prepare(&mut pair.leader);
     let samples = samples(&mut pair.leader);
     let (mut coverage, mut differences) = (Coverage::default(), Vec::new());
@@ -385,7 +312,7 @@ fn ties_patterns_and_short_lives_give_a_late_follower_the_same_result() {
                 send_all(leader, &format!("{HARD};{}", case.setup));
                 std::thread::sleep(millis(SHORT_LIFE_MS + 1));
                 for words in commands_of(case.calls) {
-                    let reply = form.run(leader, &words);
+                    let reply = call_in(form, leader, &words);
                     assert!(!reply.is_error(""), "{form:?}: {}: {reply}", case.calls);
                 }
             });
@@ -412,7 +339,7 @@ fn exact_trim_of_acknowledged_entries_acts_as_on_a_plain_server() {
         for form in [Form::Alone, Form::Transaction] {
             let [ours, theirs] = clients.each_mut().map(|client| {
                 send_all(client, &format!("FLUSHALL;SET text x;{}", cases::STREAM));
-                let reply = form.run(client, words);
+                let reply = call_in(form, client, words);
                 (reply, ["XRANGE stream:5 - +", "XLEN new", "EXISTS new"].map(|read| client.run(read)))
             });
             assert_eq!(ours, theirs, "{form:?}: {call}");
@@ -483,8 +410,7 @@ fn a_leader_answers_like_a_plain_server() {
     let mut commands = data_commands(&mut clients[0][1], true);
     commands.retain(|command| {
         let name = command.name.as_str();
-        let is_left_out =
-            NOT_CALLED.iter().any(|(left_out, _)| *left_out == name) || NOT_COMPARED.contains(&name);
+        let is_left_out = !command.is_callable() || NOT_COMPARED.contains(&name);
         // The graph of a vector set is drawn by chance. On Redis 7.0 a number that was set is kept as a text.
         !is_left_out && !name.starts_with('v') && (is_native || name != "object|encoding")
     });
@@ -505,7 +431,7 @@ fn a_leader_answers_like_a_plain_server() {
             let form = *generator.one(&FORMS);
             let client = generator.index(clients.len());
             let [ours, theirs] = clients[client].each_mut().map(|connection| {
-                let reply = form.run(connection, &words);
+                let reply = call_in(form, connection, &words);
                 // A set of many members has them in an order of each process's own.
                 if UNORDERED.contains(&command.name.as_str()) { sorted(reply) } else { reply }
             });

@@ -2,7 +2,8 @@
 
 use cluster::{Connection, Value};
 
-use crate::effects::arguments::{Command, find};
+use crate::effects::{find, to_reply};
+use redisraft_search::commands::Command;
 
 pub struct Entry {
     pub command: Command,
@@ -52,5 +53,8 @@ pub fn entries(connection: &mut Connection) -> Vec<Entry> {
 fn entry(row: &Value, docs: Option<&Value>) -> Entry {
     let row = row.array();
     let properties = [2, 6, 7].iter().flat_map(|column| row[*column].array()).map(Value::text).collect();
-    Entry { command: Command::new(&row[0].text().to_ascii_lowercase(), docs), properties }
+    Entry {
+        command: Command::new(&row[0].text().to_ascii_lowercase(), docs.map(to_reply).as_ref()),
+        properties,
+    }
 }

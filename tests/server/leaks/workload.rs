@@ -3,7 +3,7 @@
 use cluster::{Connection, PATIENCE, Value, wait_for};
 
 use super::table::{Entry, entries};
-use crate::effects::arguments::{Generator, Samples};
+use redisraft_search::arguments::{Generator, Samples};
 
 pub type Words = Vec<Vec<u8>>;
 

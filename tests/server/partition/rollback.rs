@@ -3,12 +3,14 @@
 //! One test draws the commands of `effects.rs` on both sides of a partition, and compares the deposed leader with the
 //! new one. `SEEDS=10` draws more.
 
-use crate::effects::arguments::{Command, Generator, Samples};
-use crate::effects::{DESCRIBE, commands_of, data_commands, prepare, samples, send_all};
+use crate::effects::{data_commands, description, prepare, samples, send_all};
 use crate::implicit_deletions::Listener;
 use crate::upgrade::released_module;
 use cluster::{Cluster, Connection, Fault, Options, PATIENCE, Value};
 use cluster::{fetched_server, full_run, millis, number_of, seconds, serial, wait_for};
+use redisraft_search::arguments::{Generator, Samples};
+use redisraft_search::commands::Command;
+use redisraft_search::dataset::commands_of;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 type Words = Vec<Vec<u8>>;
@@ -95,9 +97,7 @@ impl Stage {
     /// Compares digests, and all that they leave out.
     fn assert_equal(&mut self) {
         self.cluster.wait_converged();
-        let question =
-            ["RAFT.DEBUG", "EXEC", "EVAL_RO", DESCRIBE, "0"].into_iter().chain(UNREPLICATED.split(' '));
-        let question: Vec<&str> = question.collect();
+        let question = description(&UNREPLICATED.split(' ').collect::<Vec<_>>());
         let describe = |node| {
             let reply = self.cluster.connect(node).call(&question).expect("a reply");
             reply.array().iter().map(Value::text).collect::<std::collections::BTreeSet<_>>()

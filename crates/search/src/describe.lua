@@ -1,5 +1,5 @@
 -- Everything in the dataset that a client can find out, a line for each key: what another node must have as well.
--- ARGV: fields of streams and groups that this server does not replicate.
+-- ARGV: a pattern of keys, the number of databases, and the fields of streams and groups that this server does not replicate.
 local function text(value)
     if type(value) ~= 'table' then return tostring(value) end
     if value.ok or value.err then return value.ok or value.err end
@@ -17,7 +17,7 @@ end
 
 -- How a node keeps it in memory, and when a consumer was last seen, which no server replicates.
 local LEFT_OUT = { ['radix-tree-keys'] = true, ['radix-tree-nodes'] = true, ['seen-time'] = true, ['active-time'] = true }
-for _, name in ipairs(ARGV) do LEFT_OUT[name] = true end
+for i = 3, #ARGV do LEFT_OUT[ARGV[i]] = true end
 
 -- What a consumer has got and not acknowledged. How often, and when, a server tells nobody if the consumer asked for it again.
 local function deliveries(entries)
@@ -75,9 +75,9 @@ local describe = {
 }
 
 local lines = {}
-for database = 0, 2 do
+for database = 0, ARGV[2] - 1 do
     redis.call('SELECT', database)
-    for _, key in ipairs(redis.call('KEYS', '*:*')) do
+    for _, key in ipairs(redis.call('KEYS', ARGV[1])) do
         local kind = redis.call('TYPE', key).ok
         local value = (describe[kind] or function(key) return redis.call('DUMP', key) end)(key)
         local ends = redis.call('PEXPIRETIME', key)

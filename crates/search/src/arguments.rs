@@ -1,27 +1,11 @@
 //! Arguments for any command, drawn by the server's own `COMMAND DOCS`.
 
+use crate::Words;
+use crate::commands::{Argument, Command};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cluster::Value;
-
 /// Keys of each type that exist; one more has never been written.
-pub const KEYS_OF_A_TYPE: u64 = 3;
-
-/// A command that writes, with its arguments as the server documents them.
-pub struct Command {
-    /// As in `COMMAND`, in lower case: `name` or `container|name`.
-    pub name: String,
-    group: String,
-    arguments: Vec<Argument>,
-}
-
-struct Argument {
-    name: String,
-    kind: String,
-    token: Option<String>,
-    flags: Vec<String>,
-    parts: Vec<Argument>,
-}
+const KEYS_OF_A_TYPE: u64 = 3;
 
 /// Words for arguments that are no free choice, by the name of the argument.
 const WORDS: [(&str, &[&str]); 48] = [
@@ -90,6 +74,33 @@ const HARD_WORDS: [(&str, &[&str]); 10] = [
     ("threshold", &["0", "2", "3-1"]),
 ];
 
+/// Words of an odd call, which meet the scars of its data.
+const ODD_WORDS: [(&str, &[&str]); 10] = [
+    ("id", &["1-1", "2-1", "3-1", "5-1", "7-1", "7-*", ">", "*", "0"]),
+    ("ifdeq-digest", &[DIGEST_OF_10, "0123456789abcdef"]),
+    ("ifdne-digest", &[DIGEST_OF_10, "0123456789abcdef"]),
+    ("ifne-value", &["10", "text"]),
+    ("increment", &["1", "-1", "300"]),
+    ("offset", &["0", "1", "40"]),
+    ("start", &["0", "1", "-1"]),
+    ("threshold", &["0", "2", "2-1", "4", "5-1"]),
+    ("value", &["10", "10", "text", "1"]),
+    ("weight", &["0", "1", "2", "inf"]),
+];
+
+/// The reply of `DIGEST` for the value `10`.
+const DIGEST_OF_10: &str = "d0698444ed39c832";
+
+/// The extremes of each kind of number. None is a short time to live, or makes a server allocate much.
+const EXTREMES: [(&str, &[&str]); 3] = [
+    ("double", &["0", "inf", "-inf", "1e308"]),
+    ("integer", &["0", "-1", "9223372036854775807"]),
+    ("unix-time", &["0", "1", "9223372036854775807"]),
+];
+
+const ODD_RESTORE: &str =
+    "RESTORE string:0|list:9 0|900000|9223372036854775807 {dump} REPLACE|ABSTTL REPLACE";
+
 /// The longest of the short times to live that hard calls and their dataset have.
 pub const SHORT_LIFE_MS: u64 = 3;
 
@@ -105,39 +116,6 @@ const TEMPLATES: [(&str, &str); 8] = [
     ("restore", "RESTORE string:0|list:9 0|900000 {dump} REPLACE"),
 ];
 
-impl Command {
-    /// `docs`: its entry in the reply of `COMMAND DOCS`, if it has one.
-    pub fn new(name: &str, docs: Option<&Value>) -> Self {
-        let text = |field: &str| docs.and_then(|docs| find(docs, field)).map_or(String::new(), Value::text);
-        let arguments = docs.and_then(|docs| find(docs, "arguments"));
-        let arguments = arguments.map_or(Vec::new(), |all| all.array().iter().map(Argument::new).collect());
-        Self { name: name.to_owned(), group: text("group"), arguments }
-    }
-}
-
-impl Argument {
-    fn new(docs: &Value) -> Self {
-        let list = |name: &str| find(docs, name).map_or(&[][..], Value::array);
-        let text = |name: &str| find(docs, name).map(Value::text);
-        Self {
-            name: text("name").unwrap_or_default(),
-            kind: text("type").unwrap_or_default(),
-            token: text("token"),
-            flags: list("flags").iter().map(Value::text).collect(),
-            parts: list("arguments").iter().map(Self::new).collect(),
-        }
-    }
-
-    fn has(&self, flag: &str) -> bool {
-        self.flags.iter().any(|found| found == flag)
-    }
-}
-
-/// The value behind `name` in a map, which is an array of names and values in turn.
-pub fn find<'v>(map: &'v Value, name: &str) -> Option<&'v Value> {
-    map.array().chunks(2).find(|pair| pair[0].text().eq_ignore_ascii_case(name)).map(|pair| &pair[1])
-}
-
 /// What templates name in braces, taken from the server.
 pub struct Samples(pub Vec<(&'static str, Vec<u8>)>);
 
@@ -148,15 +126,38 @@ pub struct Generator {
     repetitions: usize,
     /// Calls have more options, and [`HARD_WORDS`].
     is_hard: bool,
+    /// Calls have repeated and swapped options, [`ODD_WORDS`], [`EXTREMES`], and at times a key of another type.
+    is_odd: bool,
+    /// Most keys have this number, so that consecutive calls meet.
+    favourite: Option<u64>,
 }
 
 impl Generator {
     pub fn new(seed: u64) -> Self {
-        Self { state: seed ^ 0x9e37_79b9_7f4a_7c15, repetitions: 1, is_hard: false }
+        Self {
+            state: seed ^ 0x9e37_79b9_7f4a_7c15,
+            repetitions: 1,
+            is_hard: false,
+            is_odd: false,
+            favourite: None,
+        }
     }
 
     pub fn hard(seed: u64) -> Self {
         Self { is_hard: true, ..Self::new(seed) }
+    }
+
+    pub fn odd(seed: u64) -> Self {
+        Self { is_odd: true, ..Self::new(seed) }
+    }
+
+    pub(crate) fn favour_a_key(&mut self) {
+        self.favourite = Some(self.below(KEYS_OF_A_TYPE));
+    }
+
+    /// True in one of `times` odd calls.
+    fn is_odd_one_in(&mut self, times: u64) -> bool {
+        self.is_odd && self.below(times) == 0
     }
 
     fn below(&mut self, limit: u64) -> u64 {
@@ -180,16 +181,29 @@ impl Generator {
     }
 
     /// The words of one call.
-    pub fn call(&mut self, command: &Command, samples: &Samples) -> Vec<Vec<u8>> {
+    pub fn call(&mut self, command: &Command, samples: &Samples) -> Words {
         if let Some((_, template)) = TEMPLATES.iter().find(|(name, _)| *name == command.name) {
+            let template = if self.is_odd && command.name == "restore" { ODD_RESTORE } else { template };
             return template.split(' ').map(|word| self.filled(word, samples)).collect();
         }
         self.repetitions = 1 + self.below(2) as usize;
-        let mut words: Vec<String> = command.name.split('|').map(str::to_owned).collect();
+        let (mut pieces, mut options) =
+            (vec![command.name.split('|').map(str::to_owned).collect()], Vec::new());
         for argument in &command.arguments {
-            self.argument(command, argument, &mut words);
+            let is_option = argument.has("optional");
+            for _ in 0..1 + u8::from(is_option && self.is_odd_one_in(3)) {
+                let mut words = Vec::new();
+                self.argument(command, argument, &mut words);
+                if !words.is_empty() && (is_option || argument.token.is_some()) {
+                    options.push(pieces.len());
+                }
+                pieces.push(words);
+            }
         }
-        words.into_iter().map(String::into_bytes).collect()
+        if !options.is_empty() && self.is_odd_one_in(4) {
+            pieces.swap(*self.one(&options), *self.one(&options));
+        }
+        pieces.into_iter().flatten().map(String::into_bytes).collect()
     }
 
     fn filled(&mut self, word: &str, samples: &Samples) -> Vec<u8> {
@@ -201,7 +215,7 @@ impl Generator {
     }
 
     fn argument(&mut self, command: &Command, argument: &Argument, words: &mut Vec<String>) {
-        if argument.has("optional") && self.below(3) > u64::from(self.is_hard) {
+        if argument.has("optional") && self.below(3) > u64::from(self.is_hard || self.is_odd_one_in(2)) {
             return;
         }
         let repetitions = if argument.has("multiple") { self.repetitions } else { 1 };
@@ -223,14 +237,15 @@ impl Generator {
     }
 
     fn key(&mut self, group: &str) -> String {
-        let kind = match group {
+        let kind = match if self.is_odd_one_in(16) { "generic" } else { group } {
             "bitmap" | "string" => "string",
             "sorted-set" => "zset",
             "generic" => self.one_of(&["string", "list", "set", "zset", "hash", "stream", "geo"]),
             other => other,
         };
-        match self.below(5) {
-            0 => format!("{kind}:9"),
+        match (self.below(5), self.favourite) {
+            (0, _) => format!("{kind}:9"),
+            (2.., Some(favourite)) => format!("{kind}:{favourite}"),
             _ => format!("{kind}:{}", self.below(KEYS_OF_A_TYPE)),
         }
     }
@@ -242,6 +257,10 @@ impl Generator {
         if argument.token.as_deref() == Some("BLOCK") {
             return "10".to_owned();
         }
+        let extremes = EXTREMES.iter().find(|(kind, _)| *kind == argument.kind);
+        if let Some((_, words)) = extremes.filter(|_| self.is_odd_one_in(8)) {
+            return self.one_of(words).to_owned();
+        }
         if argument.kind == "unix-time" || argument.name.starts_with("unix-time") {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
             if self.is_hard && argument.name.contains("milliseconds") && self.below(2) == 0 {
@@ -252,7 +271,10 @@ impl Generator {
             return (later * factor).to_string();
         }
         let hard_words = HARD_WORDS.iter().filter(|_| self.is_hard);
-        if let Some((_, words)) = hard_words.chain(&WORDS).find(|(name, _)| *name == argument.name) {
+        let odd_words = ODD_WORDS.iter().filter(|_| self.is_odd);
+        if let Some((_, words)) =
+            hard_words.chain(odd_words).chain(&WORDS).find(|(name, _)| *name == argument.name)
+        {
             return self.one_of(words).to_owned();
         }
         match argument.kind.as_str() {
