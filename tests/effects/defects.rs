@@ -149,6 +149,21 @@ fn compare_and_set_keeps_other_keys_while_the_table_of_keys_shrinks() {
     }
 }
 
+/// A plain Valkey 9.0.3 sends half a reply to the `HPERSIST`, and then fails in every script. Redis 8.8 replies twice to the `SET`.
+#[test]
+fn calls_whose_reply_a_server_garbles_get_one_whole_error() {
+    let _serial = serial(seconds(60));
+    let cluster = Cluster::start_calm(1);
+    let mut client = cluster.connect(0);
+    assert!(client.run("SET k v").is_ok());
+    for form in [Form::Script, Form::Alone] {
+        for call in commands_of("HPERSIST k FIELDS 1 a;HPERSIST k FIELDS 2 a b;SET k w GET IFDNE short") {
+            assert!(call_in(form, &mut client, &call).is_error(""), "{form:?}");
+            assert_eq!(call_in(form, &mut client, &commands_of("GET k")[0]).text(), "v", "{form:?}");
+        }
+    }
+}
+
 /// `scripts/release.sh commands` runs this with another `FIRST_SEED` and more `ROUNDS`, on each server.
 #[test]
 fn search_finds_no_call_that_is_replicated_or_dumped_wrongly() {

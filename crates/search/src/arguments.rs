@@ -64,7 +64,7 @@ const HARD_WORDS: [(&str, &[&str]); 10] = [
     ("by-pattern", &["weight:*", "nothing:*", "hash:*->a"]),
     ("field", &["a", "b", "n", "gone", "gone"]),
     ("get-pattern", &["#", "weight:*", "hash:*->gone"]),
-    // Redis 8.8 replies twice to a `SET` with `GET` and a malformed digest.
+    // A plain Redis 8.8 replies twice to a `SET` with `GET` and a malformed digest.
     ("ifdeq-digest", &["0123456789abcdef"]),
     ("ifdne-digest", &["0123456789abcdef"]),
     ("max", &["+inf", "+", "[t", "2"]),

@@ -100,6 +100,15 @@ impl Trial {
                 b"xreadgroup" => has("CLAIM"),
                 // A plain server loses this key, or crashes. The module keeps it.
                 b"restore" => has(&i64::MAX.to_string()),
+                // A plain Redis 8.8 replies twice to this.
+                b"set" => {
+                    has("GET")
+                        && call[3..].windows(2).any(|pair| pair[0].starts_with(b"IFD") && pair[1].len() != 16)
+                }
+                // A plain Valkey 9.0 may garble its reply for a key of another type.
+                b"hpersist" => self.setup.iter().any(|command| {
+                    command.contains(&call[1]) && !command[0].starts_with(b"H") && command[0] != b"PEXPIRE"
+                }),
                 _ => false,
             }
         })

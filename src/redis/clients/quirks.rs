@@ -28,6 +28,9 @@ pub struct Quirks {
     /// Redis 8.0 does not replicate a `VADD` that changes an existing element, and later versions are treated alike.
     /// This also affects native commands and scripts.
     hides_changed_vectors: bool,
+    /// Valkey 9.0 before 9.0.5 puts the error of an `HPERSIST` of another type into an array that it does not complete. Whoever
+    /// parses that reply reads beyond its end, and after a script has done so, all scripts fail.
+    garbles_hpersist: bool,
     /// Valkey since 9.0 leaves expired fields that it has not deleted yet out of a leader's digest, but not out of a follower's.
     pub digests_by_clock: bool,
     /// valkey-search indexes a write on a thread, and only a leader waits for that.
@@ -95,6 +98,7 @@ impl Quirks {
             misplaces_expiry: has(Kind::Valkey, [8, 1, 0], LATER),
             copies_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),
+            garbles_hpersist: has(Kind::Valkey, [9, 0, 0], [9, 0, 5]),
             digests_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             refers_to_strings: server.is_none_or(|server| server.version >= [8, 2, 0]),
             indexes_late: has(Kind::Valkey, [0, 0, 0], LATER),
@@ -112,6 +116,7 @@ impl Quirks {
         match word(0).unwrap_or_default() {
             name if is(name, b"move") || is(name, b"copy") => self.misplaces_expiry,
             name if is(name, b"vadd") => self.hides_changed_vectors,
+            name if self.garbles_hpersist && is(name, b"hpersist") => true,
             _ => self.plan(word, is_queued).is_some(),
         }
     }
@@ -155,10 +160,19 @@ impl Quirks {
         if let Some((key, database)) = self.misplaces_expiry.then(|| target(command)).flatten() {
             ctx.kind_of(database, key); // deletes an expired key before the command finds it
         }
-        match takes_text_only(command) && !holds_text(ctx, command[1]) {
+        match self.checked_type(command).is_some_and(|kind| has_other_type(ctx, command[1], kind)) {
             true => Err(WRONG_TYPE),
             false => Ok(()),
         }
+    }
+
+    /// The type that the command's key must have, if the server cannot be left to report another one.
+    fn checked_type(&self, command: &[&Str]) -> Option<KeyType> {
+        if takes_text_only(command) {
+            return Some(KeyType::String);
+        }
+        (self.garbles_hpersist && command.len() > 1 && is(command[0].bytes(), b"hpersist"))
+            .then_some(KeyType::Hash)
     }
 
     /// Applies the workarounds that follow `command`.
@@ -181,8 +195,8 @@ fn takes_text_only(command: &[&Str]) -> bool {
     is_called(b"getdel", 2) || is_called(b"getset", 3)
 }
 
-fn holds_text(ctx: &Ctx, key: &Str) -> bool {
-    matches!(ctx.kind_of(ctx.selected_database(), key), Some(KeyType::String | KeyType::Empty))
+fn has_other_type(ctx: &Ctx, key: &Str, kind: KeyType) -> bool {
+    ctx.kind_of(ctx.selected_database(), key).is_none_or(|found| found != kind && found != KeyType::Empty)
 }
 
 /// The target key of `MOVE` or `COPY` and its database, if the command names one.

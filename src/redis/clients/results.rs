@@ -93,7 +93,9 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             Some(reply)
         }
         Plan::SetsIf(condition) if holds(ctx, &condition, command) => without(&condition.words),
-        Plan::SetsIf(_) => replicated(),
+        Plan::SetsIf(condition) => {
+            without(&condition.words_if_failed(|at| command.get(at).map(|word| word.bytes())))
+        }
         Plan::GrowsString => {
             let length = || ctx.peek(key).and_then(|(_, length)| length).unwrap_or(0);
             let (before, reply, after) = (length(), replicated()?, length());

@@ -3,7 +3,7 @@
 //! * Redis 8.4 to 8.10 may overwrite another key when the condition holds while the table of keys shrinks.
 //! * Redis and Valkey leave every word `GET` out of the `SET` that they replicate, even the one that is compared.
 //!
-//! So the log has only the write. A `SET` whose condition fails runs as it came, and the server gives the reply or the error.
+//! So the log has only the write. A `SET` whose condition fails keeps that condition, and the server gives the reply or the error.
 
 use redisraft_model::effects::stream_options::is_option;
 
@@ -56,11 +56,23 @@ pub struct Condition {
     pub test: Test,
     /// The position of the word that is compared.
     pub operand: usize,
-    /// The positions of all words that the `SET` is run without.
+    /// The positions of the words that the `SET` is run without if the condition holds.
     pub words: Vec<usize>,
 }
 
 impl Condition {
+    /// The positions of the words that the `SET` is run without if the condition fails. Redis 8.4 to 8.8 reply with the value and
+    /// then with an error if `GET` comes with a malformed digest. Without `GET` the client gets the error alone.
+    pub fn words_if_failed<'a>(&self, word: impl Fn(usize) -> Option<&'a [u8]>) -> Vec<usize> {
+        if !self.test.compares_digest
+            || word(self.operand).is_some_and(|digest| digest.len() == DIGEST_CHARACTERS)
+        {
+            return Vec::new();
+        }
+        let options = (3..).map_while(|at| Some((at, word(at)?))).filter(|(at, _)| !self.words.contains(at));
+        options.filter(|(_, option)| is_option(option, "get")).map(|(at, _)| at).collect()
+    }
+
     /// The condition of a `SET`, or the error for one that contradicts another option. `word` returns a word by its position.
     pub fn of<'a>(
         word: impl Fn(usize) -> Option<&'a [u8]>,
@@ -118,6 +130,19 @@ mod tests {
             let found = Condition::of(|at| line.split(' ').nth(at).map(str::as_bytes), syntax);
             let found = found.map(|found| found.map(|it| (it.test.name, it.operand, it.words)));
             assert_eq!(found, expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn only_a_malformed_digest_loses_the_option_get() {
+        for (line, expected) in [
+            ("SET get get GET IFDNE get get", vec![3, 6]),
+            ("SET k v GET IFDEQ 0123456789abcdef", vec![]),
+            ("SET k v GET IFEQ short", vec![]),
+        ] {
+            let word = |at| line.split(' ').nth(at).map(str::as_bytes);
+            let condition = Condition::of(word, STRICT).unwrap().unwrap();
+            assert_eq!(condition.words_if_failed(word), expected, "{line}");
         }
     }
 
