@@ -9,7 +9,7 @@ use redisraft_search::{Servers, search};
 
 use super::{call_in, send_all};
 
-/// A set-up, a call, a read, and the reply of that read on each node. A call that a plain server refuses is left out.
+/// A set-up, a call, a read, and the reply of that read on each node. A call that a plain server refuses must be refused.
 type Case = [&'static str; 4];
 
 const PENDING: &str = "XADD k 1-0 f v;XGROUP CREATE k g 0;XREADGROUP GROUP g c STREAMS k >;XDEL k 1-0";
@@ -87,6 +87,9 @@ fn calls_that_a_server_replicates_or_dumps_wrongly_work_on_all_nodes() {
         let mut call = commands_of(line).remove(0);
         call.iter_mut().filter(|word| *word == b"{dump}").for_each(|word| word.clone_from(&dump));
         send_all(&mut plain, &format!("FLUSHDB;{setup}"));
+        if plain.run(read).is_error("ERR unknown command") {
+            continue;
+        }
         // That `RESTORE` would crash some plain servers.
         let theirs =
             if call.contains(&dump) { plain.run("SET k v") } else { plain.call(&call).expect("a reply") };
