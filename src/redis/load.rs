@@ -40,6 +40,7 @@ use redisraft_machine::disks;
 use redisraft_machine::lookout::Lookout;
 use redisraft_model::bridge::{Bridge, ToMain};
 use redisraft_model::cluster::address::{Addresses, HostPort};
+use redisraft_model::server::defects;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::{Settings, foreign_is_ignored};
 use redisraft_model::startup::log_disk::LogDisk;
@@ -258,6 +259,9 @@ fn start(
             "this server is newer than any that the module was checked against: reads and messages wait for all earlier \
              writes, see docs/compatibility.md"
         );
+    }
+    if let Some(warning) = setup.server_release.and_then(defects::warning) {
+        log::warn!("{warning}");
     }
     if found.is_some() {
         // Follow before any client can block, because becoming a replica fails all blocked clients.

@@ -110,6 +110,7 @@ fn planned_work_logs_no_warning_and_no_debug_output() {
             && !line.contains("shutting down: without ")
             && !line.contains("one more failure stops") // a restart that took ten seconds
             && !line.contains("this server is newer than any")
+            && !line.contains("has defects that can harm data")
             && [" # <", " { ", "Some("].iter().any(|mark| line.contains(mark))
     };
     assert_eq!(text.lines().filter(is_loud).collect::<Vec<_>>(), [""; 0]);

@@ -310,8 +310,13 @@ fn a_quiet_life_gives_no_reason_for_a_warning() {
     wait_for("the value", PATIENCE, || cluster.client().run("GET k").text() == "v");
     for node in 0..3 {
         let text = cluster.server(node).log_text();
-        // Stopping all nodes does use up the failure tolerance, and one server of the matrix is unchecked.
-        let expected = ["shutting down: without", "one more failure", "this server is newer than any"];
+        // Stopping all nodes does use up the failure tolerance, and servers of the matrix are unchecked or have defects.
+        let expected = [
+            "shutting down: without",
+            "one more failure",
+            "this server is newer than any",
+            "has defects that",
+        ];
         let is_expected = |line: &str| expected.iter().any(|text| line.contains(text));
         let own: Vec<&str> =
             text.lines().filter(|line| line.contains("<raft>") && !is_expected(line)).collect();

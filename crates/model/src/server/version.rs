@@ -28,12 +28,16 @@ pub struct Server {
 }
 
 impl Server {
+    /// The server of this kind whose version is written as in `8.0.2`.
+    pub(super) fn of(kind: Kind, numbers: &str) -> Option<Server> {
+        Some(Server { kind, version: version(numbers)? })
+    }
+
     /// Parses `INFO server`. Valkey's own field takes precedence, because Valkey also reports a compatible Redis
     /// version.
     pub fn from_info(info: &str) -> Option<Server> {
-        let field = |name: &str| info_field(info, name).and_then(version);
-        let valkey = field("valkey_version").map(|version| Server { kind: Kind::Valkey, version });
-        valkey.or_else(|| field("redis_version").map(|version| Server { kind: Kind::Redis, version }))
+        let field = |kind, name: &str| Server::of(kind, info_field(info, name)?);
+        field(Kind::Valkey, "valkey_version").or_else(|| field(Kind::Redis, "redis_version"))
     }
 }
 
@@ -77,7 +81,7 @@ impl FromStr for Server {
     fn from_str(text: &str) -> Result<Server, ()> {
         let (name, numbers) = text.split_once(' ').ok_or(())?;
         let kind = [Kind::Redis, Kind::Valkey].into_iter().find(|kind| kind.name() == name).ok_or(())?;
-        Ok(Server { kind, version: version(numbers).ok_or(())? })
+        Server::of(kind, numbers).ok_or(())
     }
 }
 

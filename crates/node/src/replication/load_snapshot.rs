@@ -10,6 +10,7 @@
 //! The stream starts with `SELECT 0`, because an RDB can name another database for it.
 
 use super::LocalServer;
+use super::conversion::{Conversion, Next};
 use super::feed::{EMPTY_RDB, Feed};
 use super::role::{Following, ServerRole};
 use crate::{Fatal, Node, World};
@@ -77,6 +78,7 @@ pub struct Loading {
     asked: u64,
     sent: u64,
     crc: crc32fast::Hasher,
+    conversion: Conversion,
 }
 
 impl LocalServer {
@@ -211,9 +213,9 @@ impl Node {
                 None
             }
             Some(about) => {
-                world.feed_full_resync(&fresh, 0, about.id.bytes);
+                let conversion = Conversion::begin(world, &fresh, about.id.bytes);
                 let (reader, crc) = (LOCAL_READER | self.server.loads, crc32fast::Hasher::new());
-                Some(Loading { id: about.id, reader, asked: 0, sent: 0, crc })
+                Some(Loading { id: about.id, reader, asked: 0, sent: 0, crc, conversion })
             }
         };
         self.server.skip_messages(world, index);
@@ -293,8 +295,9 @@ impl Node {
                 found: crc,
             });
         }
-        world.feed_write(bytes);
-        if complete {
+        if loading.conversion.pass_on(world, offset, bytes) == Next::First {
+            (loading.asked, loading.sent, loading.crc) = (0, 0, crc32fast::Hasher::new());
+        } else if complete {
             world.snapshot(Job::Proven);
             self.snapshots.proven();
             self.server.loaded(world, id.index);

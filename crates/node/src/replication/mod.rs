@@ -23,6 +23,7 @@ mod batches;
 pub mod capture;
 pub mod causes;
 mod commit_notices;
+mod conversion;
 mod delivery;
 mod deposed;
 mod expected_errors;

@@ -4,6 +4,7 @@ use crate::frames::RollbackFrame;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::{Epoch, ToMain};
 use redisraft_model::dataset::rollback::{Key, KeyState, Unread};
+use redisraft_model::server::elements::misreads;
 use redisraft_model::server::version::Server;
 use std::collections::BTreeMap;
 
@@ -85,9 +86,10 @@ impl Answering {
         }
         let epoch = view.epoch.filter(|_| self.reading.is_none())?;
         let (asker, (server, keys)) = self.waiting.pop_first()?;
-        // Patch releases do not change the format of a dump.
+        // Patch releases do not change the format of a dump, except for the form of some lengths.
         let release = |server: Option<Server>| server.map(|it| (it.kind, it.version[0], it.version[1]));
-        if release(server) != release(view.server) {
+        let is_misread = server.zip(view.server).is_some_and(|(reader, writer)| misreads(reader, writer));
+        if release(server) != release(view.server) || is_misread {
             return Some(refusal(asker, "the leader's server is of another release".into()));
         }
         if view.differs {
