@@ -2,7 +2,7 @@
 
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{audit, group_users, logins, restoring};
+use crate::redis::admin::{audit, group_users, logins, parting, restoring};
 use crate::redis::clients::{
     description, forwarding, gateway, idle, listeners, long_replies, registry, reserved_connections,
     send_away, slots, tracking,
@@ -19,6 +19,7 @@ use crate::redis::sys::callbacks::events::Event;
 use crate::redis::sys::internals::{sender, thread_reads, unparsed_input};
 use crate::redis::sys::output;
 use crate::redis::sys::process::signals;
+use redisraft_frontend::keyspace::key_states;
 use redisraft_model::bridge::{REPORT_CONNECTION, ToLinks, ToMain, ToRuntime};
 use redisraft_model::settings::Settings;
 use redisraft_storage::halt;
@@ -96,7 +97,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             restoring::note_flush(state.admin);
             audit::databases_replaced(ctx, state.admin, command);
         }
-        Event::Shutdown => stop(state),
+        Event::Shutdown => stop(ctx, state),
     }
 }
 
@@ -144,6 +145,10 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
         ToMain::ReadStates { epoch, attempt, keys } => state.state_reader.ask(epoch, attempt, keys),
+        ToMain::ReadSealedStates { attempt, keys } => {
+            let server = ThisServer { ctx, state: state.admin };
+            key_states::read_now(&server, attempt, keys, &state.serving.bridge)
+        }
         ToMain::RolledBack { keys } => rollback::signal_modified(ctx, &keys),
         ToMain::Slice { epoch, attempt, order } => state.digester.slicer.ask(epoch, attempt, *order),
         ToMain::Seal { attempt } => {
@@ -251,12 +256,13 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
 }
 
 /// Waits until the raft thread has finished its writes and stopped.
-fn stop(state: &MainThread) {
+fn stop(ctx: &Ctx, state: &MainThread) {
     if state.serving.is_in_command() {
         output::poison::name_running(); // `SHUTDOWN NOSAVE` ends an endless script
     }
     state.admin.shutdown.log_failure_tolerance(state.admin);
     state.admin.saver.abandon();
+    parting::dump(ctx, state.admin);
     state.serving.bridge.tell_raft(ToRuntime::Shutdown);
     if state.raft_thread.take().is_some_and(|thread| thread.join().is_err()) {
         log::error!("the raft thread ended with a panic");

@@ -1,10 +1,11 @@
-//! Nodes compare their datasets, and a node that differs loads the majority's dataset.
+//! Nodes compare their datasets, and a node that differs loads the leader's dataset.
 
 mod other_types;
 pub mod slices;
 
 use cluster::{
-    Cluster, Options, PATIENCE, Value, compile_library, millis, parse_info, seconds, serial, wait_for,
+    Cluster, Options, PATIENCE, Server, Setup, Value, compile_library, millis, parse_info, seconds, serial,
+    wait_for,
 };
 use std::path::PathBuf;
 
@@ -97,19 +98,28 @@ fn a_wrong_dataset_that_is_in_a_snapshot_is_replaced_where_nobody_writes() {
 }
 
 #[test]
-fn a_leader_with_another_dataset_hands_over_and_takes_that_of_the_others() {
+fn leaders_dataset_replaces_that_of_the_majority_which_is_kept_until_an_erasure() {
     let _serial = serial(seconds(240));
     let directory = tempfile::tempdir().expect("a directory");
     let mut cluster = start(&directory);
     cluster.wait_converged();
-    let former = cluster.leader();
-    assert_eq!(cluster.local(former, "stray.set text another").text(), "1");
-    let reply = compare(&cluster, former);
-    assert!(reply.is_error(&format!("ERR the dataset of node {} differs", cluster.id(former))), "{reply}");
-    wait_for("another leader", PATIENCE, || cluster.find_leader().is_some_and(|leader| leader != former));
-    assert_eq!(cluster.client().repeat(&["GET", "text"]).text(), "value");
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    assert_eq!(cluster.local(leader, "stray.set text another").text(), "1");
+    let reply = compare(&cluster, leader);
+    assert!(
+        reply.text().ends_with("it will be replaced by the leader's, which clients have read"),
+        "{reply}"
+    );
     cluster.wait_converged();
-    assert_eq!(cluster.local(former, "GET text").text(), "value");
+    assert_eq!(cluster.local(follower, "GET text").text(), "another");
+
+    let name = format!("replaced-raft-{}-{}.rdb", cluster.field(follower, "raft_dbid"), cluster.id(follower));
+    let kept = cluster.server_at(follower).directory().join(name);
+    std::fs::copy(&kept, directory.path().join("dump.rdb")).expect("the dataset that has lost");
+    let plain = Server::start(Setup::plain().directory(directory.path()));
+    assert_eq!(plain.connect().run("GET text").text(), "value");
+    wait_for("the erasure", PATIENCE, || cluster.connect(follower).run("RAFT.DEBUG COMPACT ERASE").is_ok());
+    wait_for("the file to go", PATIENCE, || !kept.exists());
 }
 
 /// Only the leader deletes what has expired, and each server draws the graph of a vector set at random.

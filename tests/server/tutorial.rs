@@ -50,6 +50,18 @@ impl Step {
     }
 }
 
+/// Takes the note on the server's defects out of a status, because the page shows a release that has none.
+fn without_defects(printed: String) -> String {
+    let mut lines: Vec<&str> =
+        printed.lines().map(|line| line.split_once(')').map_or(line, |it| it.1)).collect();
+    let Some(start) = lines.iter().position(|line| line.contains(" has defects that can harm data")) else {
+        return printed;
+    };
+    let length = lines[start + 1..].iter().take_while(|line| line.starts_with("   ")).count();
+    lines.drain(start - 1..=start + length);
+    (1..).zip(lines).map(|(number, line)| format!("{number}){line}\n")).collect()
+}
+
 fn fits(shown: &str, line: &str) -> bool {
     let Some((start, rest)) = shown.split_once('<') else { return line == shown };
     let (_, rest) = rest.split_once('>').expect("the end of the placeholder");
@@ -138,7 +150,7 @@ fn the_tutorial_prints_what_it_shows() {
     assert!(steps.len() >= 10, "only {} steps were found", steps.len());
     let mut shell = Shell::start(&home, port);
     for step in steps {
-        let printed = shell.run(&step.commands);
+        let printed = without_defects(shell.run(&step.commands));
         assert!(
             step.is_answered_by(&printed),
             "{}printed:\n{printed}instead of:\n{}\n{}",

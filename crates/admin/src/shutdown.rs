@@ -9,11 +9,14 @@
 //!   SIGTERM, SIGINT ----------------+-> Waiting -> Draining -> passed on to the server, which ends within 100 ms
 //! ```
 //!
+//! * A leader without a successor stops executing, so that its log holds its whole dataset. Then the server may write a
+//!   parting dump: see [`parting_time`].
 //! * `SHUTDOWN NOW` does not wait for anything, here as in the server. `SHUTDOWN ABORT` takes a waiting shutdown back;
 //!   the successor leads all the same. `FORCE` and the save options are passed on.
 //! * Inside a script that is too slow, where the server takes only `SHUTDOWN NOSAVE`, it runs as it is.
 
 use redisraft_model::bridge::{Answer, LEADS_ON, RequestId};
+use std::time::Duration;
 
 /// From the hand-over to the shutdown: time to follow, and to send waiting clients away.
 pub const LINGER_US: u64 = 50_000;
@@ -23,8 +26,25 @@ const LINGER_FOR_CLIENTS_US: u64 = 1_000_000;
 /// The server looks once per turn of its cron whether to shut down, which is once a second at the slowest. A server that
 /// still runs after this long has failed to.
 const FAILED_AFTER_US: u64 = 3_000_000;
+/// The longest wait for a leader without a successor to stop executing.
+const SEALING_US: u64 = 300_000;
 /// Between two looks at the forwarded commands.
 const DRAIN_PAUSE_US: u64 = 5_000;
+
+/// The longest time for a parting dump if the cluster does not serve without this node, and otherwise.
+const LAST_PARTING: Duration = Duration::from_secs(5);
+const LEADERS_PARTING: Duration = Duration::from_millis(500);
+/// About so many bytes of memory are dumped in a second. A dump that could not end in time is not begun.
+const DUMPED_PER_SECOND: f64 = (200 << 20) as f64;
+
+/// How long the parting dump of a stopping server may take, or `None` if it writes none.
+///
+/// Another version of the server needs that dump only if no running node has the dataset. So the last nodes of a cluster
+/// write one. So does a small leader, because nodes that are all stopped at once do not know of each other's end.
+pub fn parting_time(is_needed: bool, has_led: bool, memory_bytes: u64) -> Option<Duration> {
+    let time = if is_needed { Some(LAST_PARTING) } else { has_led.then_some(LEADERS_PARTING) };
+    time.filter(|time| memory_bytes as f64 <= time.as_secs_f64() * DUMPED_PER_SECOND)
+}
 
 /// The operations on the server. All calls are synchronous.
 pub trait Host {
@@ -44,6 +64,8 @@ pub trait Host {
     fn hand_over(&mut self) -> RequestId;
     /// Stops forwarding, and returns whether no command is left. Until `is_late`, a client may finish what it has begun.
     fn drain(&mut self, is_late: bool) -> bool;
+    /// Makes a leader execute no further command, until [`Host::resume`]. Returns whether it has stopped.
+    fn seal(&mut self) -> bool;
     /// Lets the server shut down.
     fn pass_on(&mut self, cause: &Cause);
     /// Undoes what `pass_on` has changed in the server's settings.
@@ -73,7 +95,7 @@ enum Stage {
     Waiting {
         until_us: u64,
     },
-    /// For the replies to forwarded commands.
+    /// For the replies to forwarded commands, and for the seal of a leader.
     Draining {
         since_us: u64,
         timeout_us: u64,
@@ -97,6 +119,11 @@ pub struct Shutdown {
 impl Shutdown {
     pub fn is_asked(&self) -> bool {
         self.asked.is_some()
+    }
+
+    /// Whether this node led when it was asked to shut down.
+    pub fn has_led(&self) -> bool {
+        self.asked.as_ref().is_some_and(|asked| asked.hand_over.is_some())
     }
 
     /// Whether `SHUTDOWN` with these options is this module's to handle. Invalid options are left to the server.
@@ -177,7 +204,9 @@ impl Shutdown {
         }
         if let Stage::Draining { since_us, timeout_us } = *stage {
             let waited_us = now_us - since_us;
-            if host.drain(waited_us >= timeout_us / 2) || waited_us >= timeout_us {
+            let is_drained = host.drain(waited_us >= timeout_us / 2);
+            let is_still = !host.leads() || host.seal() || waited_us >= SEALING_US;
+            if is_drained && is_still || waited_us >= timeout_us {
                 *stage = Stage::Drained;
                 self.hurry(host);
             }
@@ -216,6 +245,7 @@ mod tests {
         is_in_command: bool,
         has_active_clients: bool,
         hand_overs: RequestId,
+        sealed_at_us: u64,
         late_since_us: Option<u64>,
         /// Each operation, and its time.
         done: Vec<(&'static str, u64)>,
@@ -252,6 +282,9 @@ mod tests {
             self.late_since_us = self.late_since_us.or(is_late.then_some(self.now_us));
             !self.forwards
         }
+        fn seal(&mut self) -> bool {
+            self.now_us >= self.sealed_at_us
+        }
         fn pass_on(&mut self, cause: &Cause) {
             self.cause = Some(cause.clone());
             self.done.push(("pass on", self.now_us));
@@ -286,6 +319,29 @@ mod tests {
 
     fn takes(shutdown: &Shutdown, server: &Server, options: &str) -> bool {
         shutdown.takes(server, &Vec::from_iter(options.split_whitespace().map(str::as_bytes)))
+    }
+
+    #[test]
+    fn leader_without_a_successor_waits_a_moment_for_its_seal() {
+        for (sealed_at_us, passed_on_us) in [(20_000, 20_000), (u64::MAX, SEALING_US)] {
+            let mut server = Server { sealed_at_us, ..leader() };
+            let mut shutdown = asked(&mut server);
+            shutdown.answered(&server, 1, &Answer::NoLeader);
+            assert_eq!(run(&mut shutdown, &mut server), [passed_on_us]);
+        }
+    }
+
+    #[test]
+    fn follower_that_the_cluster_does_not_need_writes_no_parting_dump() {
+        assert_eq!(parting_time(false, false, 1 << 20), None);
+        assert_eq!(
+            [1 << 20, 1 << 29].map(|bytes| parting_time(false, true, bytes)),
+            [Some(LEADERS_PARTING), None]
+        );
+        assert_eq!(
+            [1 << 29, 1 << 31].map(|bytes| parting_time(true, false, bytes)),
+            [Some(LAST_PARTING), None]
+        );
     }
 
     #[test]

@@ -55,7 +55,10 @@ pub fn ready(status: &Status) -> Result<(), String> {
         _ if unreached.is_some() => unreached.as_deref().unwrap_or_default(),
         _ if status.leader().is_none() => return Err(no_leader(status)),
         State::Loading => "the server is loading its dataset or changing its role",
-        _ if status.comparison.differs => "the dataset differs from that of the majority",
+        _ if status.comparison.differs => "the dataset differs from that of other nodes",
+        _ if status.comparison.is_unproven => {
+            "the dataset is being replaced, as the server's version differs"
+        }
         _ if status.handover.stalled => "the disk or the main thread is stalled",
         _ if !status.is_voting() && !status.node_role.declines_vote => "this node is a learner",
         _ if status.log.recovering || !status.log.first_corrupt_entry.is_empty() => {

@@ -37,8 +37,8 @@ use std::io;
 /// * 2: nodes report their metadata to each other (`redisraft_node::peers::metadata`).
 /// * 3: the handshake names incarnations, and nodes report their presence (`redisraft_node::membership::identity`).
 ///   They also compare the values of other modules, and rotate the secret.
-/// * 4: the kinds of frames that `redisraft_node::frames::kinds` lists for it.
-pub const PROTOCOL_VERSION: u32 = 4;
+/// * 4 and 5: the kinds of frames that `redisraft_node::frames::kinds` lists for each.
+pub const PROTOCOL_VERSION: u32 = 5;
 /// The first version whose handshake names incarnations.
 pub const INCARNATIONS_VERSION: u32 = 3;
 /// The version that every node speaks, and the form of the hello.

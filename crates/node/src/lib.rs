@@ -20,7 +20,7 @@
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
 //! | `forks/` | `Forks` | whose turn it is to fork, and the announcement of each fork |
-//! | `repair/` | `Repair` | damaged entries, and datasets that differ |
+//! | `repair/` | `Repair` | damaged entries, datasets that differ, and changes of the server's version |
 //! | `rotation/` | `Rotation` | the change of the cluster's secret |
 //! | `shared_config/` | `Sharing` | the users and settings of the cluster, and nodes that differ in them |
 //! | `timeline/` | | the time and offset of entries, and what external replicas, backups and readers of changes are given |
@@ -94,6 +94,7 @@ use shared_config::{Ledger, Sharing};
 use snapshots::Snapshots;
 
 pub use fatal::Fatal;
+pub use repair::versions;
 use report::Reports;
 pub use stored_entries::StoredEntries;
 pub use world::{Damage, World};
@@ -214,7 +215,7 @@ impl Node {
             leadership: Leadership::default(),
             snapshots,
             forks: Forks::new(start.seed),
-            repair: Repair::new(start.seed),
+            repair: Repair::new(start.seed, last),
             sharing: Sharing::new(ledger, start.seed),
             backups: Default::default(),
             log_hold: Default::default(),
@@ -379,6 +380,8 @@ impl Node {
             self.step(world, Input::Tick, &[])?;
         }
         self.refuse_last_conversion()?;
+        // Before the watch, which would make a leader hand over for a doubt that it has just given up.
+        versions::pump_doubts(self, world)?;
         self.watch(world)?;
         // Before the log is read below: reports new corrupt entries to the core, and restores those still in memory.
         self.pump_repair(world)?;
@@ -439,6 +442,7 @@ impl Node {
         // One release covers everything that this turn committed or confirmed (N3). A hand-over waits until no batch is
         // held (N5), so it comes after the release.
         self.release(world);
+        versions::pump_carrying(self, world)?;
         self.pump_handover(world)?;
         // This runs after every step that may send entries, because entries also carry the commit index.
         self.pump_commit_notices(world)?;

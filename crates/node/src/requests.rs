@@ -1,6 +1,6 @@
 //! Dispatches the main thread's messages to the node, for both the runtime and the simulator.
 
-use crate::{Fatal, Node, World};
+use crate::{Fatal, Node, World, versions};
 use redisraft_model::bridge::{AdminRequest, Answer, Bridge, RequestId, ToMain, ToNode, changes};
 use redisraft_storage::snapshot::Job;
 
@@ -18,6 +18,12 @@ impl Node {
             ToNode::NotExecuted { through } => self.on_not_executed(world, through),
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::StatesRead { attempt, states } => self.server.answering.on_read(attempt, states),
+            ToNode::SealedStatesRead { attempt, states } => self.repair.versions.on_states(attempt, states),
+            // The main thread does not wait for ever.
+            ToNode::Parting { offset, reply } => {
+                _ = reply.send(versions::parting_position(self, world, offset))
+            }
+            ToNode::Parted { position, bytes } => world.record_server(Some((position, bytes))),
             ToNode::Changes(call, question) => self.on_reader(world, call, question),
             ToNode::Tap(call, question) => self.on_tap(world, call, question),
             ToNode::ReaderGone { client } => {
@@ -34,6 +40,14 @@ impl Node {
             ToNode::Forked { took_us } => self.on_forked(world, took_us),
             ToNode::Sliced { attempt, slice } => self.on_sliced(world, attempt, slice.map(|slice| *slice)),
             ToNode::SnapshotForked { attempt } => self.snapshots.on_snapshot_forked(attempt),
+            ToNode::SnapshotSaved { attempt, file } if self.repair.datasets.replaced.awaits(attempt) => {
+                if !self.repair.datasets.replaced.saved(&file) {
+                    world.snapshot(Job::Discard { file })
+                }
+            }
+            ToNode::SnapshotFailed { attempt, reason } if self.repair.datasets.replaced.awaits(attempt) => {
+                self.repair.datasets.replaced.fail(&reason)
+            }
             // The dump belongs to a removed node that ran in this process before.
             ToNode::SnapshotSaved { file, .. } if !self.is_own_dump(&file) => {
                 world.snapshot(Job::Discard { file })
@@ -57,7 +71,10 @@ impl Node {
             AdminRequest::NeedGroups => self.on_need_groups(world, request_id),
             AdminRequest::RotateSecret => self.on_rotate(world, request_id),
             AdminRequest::Compact { wait } => self.on_compact(world, request_id, wait),
-            AdminRequest::Erase => self.on_erase(world, request_id),
+            AdminRequest::Erase => {
+                self.erase_replaced(world);
+                self.on_erase(world, request_id)
+            }
             AdminRequest::BackUp => self.on_back_up(world, request_id),
             AdminRequest::HoldLog { time_us } => self.on_hold_log(world, request_id, time_us),
             AdminRequest::ReleaseLog => self.on_release_log(world, request_id),

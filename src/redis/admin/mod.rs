@@ -17,6 +17,7 @@ pub mod init_from;
 pub mod logins;
 pub mod membership;
 pub mod migrations;
+pub mod parting;
 pub mod reload;
 pub mod relocation;
 pub mod replies;

@@ -13,7 +13,7 @@ use crate::redis::sys::process::signals;
 use redisraft_admin::shutdown::{self, Cause, Host, can_wait};
 use redisraft_frontend::clients::client_list::Client;
 use redisraft_introspection::status::watch;
-use redisraft_model::bridge::{AdminRequest, RequestId, ToNode};
+use redisraft_model::bridge::{AdminRequest, RequestId, ToMain, ToNode};
 use redisraft_model::status::preflight::Ineligibility;
 use redisraft_model::time::clock;
 use std::cell::{Cell, RefCell};
@@ -31,6 +31,7 @@ pub struct Shutdown {
     /// The former value of [`OPTION`], once that was changed.
     former: RefCell<Option<String>>,
     has_logged_failure_tolerance: Cell<bool>,
+    has_asked_for_seal: Cell<bool>,
 }
 
 impl Shutdown {
@@ -41,6 +42,10 @@ impl Shutdown {
 
     pub fn is_asked(&self) -> bool {
         self.machine.borrow().is_asked()
+    }
+
+    pub fn has_led(&self) -> bool {
+        self.machine.borrow().has_led()
     }
 
     /// Logs what this shutdown leaves of the cluster, once. A leader does so before its hand-over disturbs the picture.
@@ -144,6 +149,14 @@ impl Host for Stopping<'_> {
         self.state.serving.forwarding.sender().drain(&mut forwarding::host(self.state.serving), is_late)
     }
 
+    fn seal(&mut self) -> bool {
+        if !self.state.shutdown.has_asked_for_seal.replace(true) {
+            // The raft thread numbers its hand-overs from 1, and so ignores this seal.
+            self.state.serving.bridge.tell_main(ToMain::Seal { attempt: 0 });
+        }
+        !self.state.serving.gate.is_open()
+    }
+
     fn pass_on(&mut self, cause: &Cause) {
         let options = match cause {
             Cause::Signal(signal) => return signals::give_on(*signal),
@@ -167,6 +180,9 @@ impl Host for Stopping<'_> {
     fn resume(&mut self) {
         self.state.shutdown.has_logged_failure_tolerance.set(false);
         signals::forget();
+        if self.state.shutdown.has_asked_for_seal.take() {
+            self.state.serving.bridge.tell_main(ToMain::Unseal);
+        }
         self.state.serving.wind_down.workers.is_leaving.set(false);
         self.state.serving.forwarding.sender().resume();
         for client in self.state.shutdown.clients.take() {

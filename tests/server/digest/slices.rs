@@ -169,12 +169,10 @@ fn writes_and_changes_of_leader_raise_no_alarm_and_a_wrong_node_is_repaired() {
     wait_for_agreement(&cluster, leader);
 
     assert!(client.repeat(&["SET", "kept", "value"]).is_ok());
+    cluster.wait_converged();
     assert_eq!(cluster.local(leader, "stray.call DEL kept").text(), "1");
-    wait_for_difference(&cluster, leader, leader, "key \"kept\" of database 0 is missing");
-    wait_for("another leader", PATIENCE, || cluster.find_leader().is_some_and(|other| other != leader));
-    wait_for("the key to return", PATIENCE, || {
-        cluster.local(leader, "GET kept") == Value::Bulk("value".into())
-    });
+    wait_for_difference(&cluster, follower, follower, "key \"kept\" of database 0 is extra");
+    wait_for("the key to go", PATIENCE, || cluster.local(follower, "EXISTS kept").text() == "0");
 }
 
 #[test]

@@ -263,6 +263,7 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
             "log kept short for want of room",
         ],
     ),
+    (Feature::Servers, &["snapshot taken for another server", "states carried to another server"]),
     (Feature::Rollbacks, &["keys rolled back", "reload for a lost stream", "reload of a node that leads"]),
     (
         Feature::Digests,
@@ -271,6 +272,7 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
             "datasets compared",
             "datasets compared in slices",
             "extra key named",
+            "majority overruled by the leader",
             "missing key named",
             "wrong dataset replaced",
         ],

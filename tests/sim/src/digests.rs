@@ -1,5 +1,6 @@
 //! The feature `digests`: nodes compare their datasets each second. No fault may make them even suspect a difference. When
-//! the cluster has converged, one is planted, which they must name, and repair where a majority can.
+//! the cluster has converged, one is planted, which they must name, and repair where a majority can. The
+//! leader's dataset prevails then.
 
 use crate::coverage;
 use crate::features::Feature;
@@ -21,7 +22,10 @@ impl Simulation {
     pub fn check_comparison(&self, host: Host) {
         let Some(process) = &self.machines[host].process else { return };
         let status = &process.world.bridge.status().comparison;
-        let is_planted = self.planted_at == Some(host);
+        let is_planted = self.planted_at == Some(host) || self.is_leader_planted;
+        if status.is_unproven {
+            coverage::mark("snapshot taken for another server");
+        }
         assert!(!status.differs || is_planted, "N42: a dataset that is right is taken for a wrong one");
         let difference = &status.slices.difference;
         assert!(difference.is_empty() || self.planted_at.is_some(), "N40: a false alarm: {difference}");
@@ -58,8 +62,10 @@ impl Simulation {
     pub fn plant_difference(&mut self) {
         let is_on = self.plan.digest_interval_secs > 0;
         let Some(hosts) = self.comparing_hosts().filter(|hosts| is_on && hosts.len() > 1) else { return };
+        let leader = self.leader();
         let random = &mut self.planting;
         let (host, _) = *random.pick(&hosts);
+        self.is_leader_planted = leader == Some(host);
         if !hosts.iter().any(|(other, is_voting)| *is_voting && *other != host) {
             return; // the only voter with a dataset is the majority, and so is right
         }
@@ -82,6 +88,7 @@ impl Simulation {
         let name = key_name(planted.database, &planted.key);
         (server.saver.slicer.planted, self.planted_at) = (Some(planted.clone()), Some(host));
         self.converge(EXTRA_US, |simulation| {
+            simulation.is_leader_planted |= simulation.leader() == Some(host);
             let mut processes = simulation.machines.iter().flat_map(|machine| &machine.process);
             let is_named =
                 processes.any(|it| it.world.bridge.status().comparison.slices.difference.contains(&name));
@@ -99,10 +106,19 @@ impl Simulation {
         let others = hosts.iter().filter(|(other, is_voting)| *is_voting && *other != host).count();
         let has_majority = others > voters / 2 && !self.plan.features.has(Feature::Servers);
         self.converge(EXTRA_US, |simulation| {
+            let leads = simulation.leader() == Some(host);
+            simulation.is_leader_planted |= leads;
+            let mut processes = simulation.machines.iter().flat_map(|machine| &machine.process);
+            let differs = processes.any(|it| it.world.bridge.status().comparison.differs);
             let process = simulation.machines[host].process.as_mut()?;
-            let is_planted = process.server.saver.slicer.planted.take_if(|_| !has_majority).is_some()
-                || process.server.saver.slicer.planted.is_some();
-            match is_planted || process.world.bridge.status().comparison.differs {
+            // No dump holds what is planted, so it ends when the leader has overruled the others.
+            if leads && differs {
+                coverage::mark("majority overruled by the leader");
+            }
+            let is_planted =
+                process.server.saver.slicer.planted.take_if(|_| !has_majority || leads && differs).is_some()
+                    || process.server.saver.slicer.planted.is_some();
+            match is_planted || differs {
                 true => Some(format!("the dataset of machine {host} is not replaced")),
                 false => simulation.unfinished(),
             }

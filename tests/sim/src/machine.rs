@@ -178,9 +178,9 @@ impl Machine {
     }
 
     /// What the node believes to run in. All of these execute the same here.
-    fn server(&self, plan: &Plan) -> Option<redisraft_model::server::version::Server> {
+    fn server(&self, plan: &Plan, life: u64) -> Option<redisraft_model::server::version::Server> {
         let lives = plan.old_servers.get(&self.host)?;
-        let release = if self.life <= *lives { "redis 7.0.15" } else { "redis 8.8.0" };
+        let release = if life <= *lives { "redis 7.0.15" } else { "redis 8.8.0" };
         Some(release.parse().expect("a server"))
     }
 
@@ -279,7 +279,8 @@ impl Machine {
         world.has_growth = plan.has(Feature::Growth);
         world.logs_timestamps = plan.has(Feature::Timestamps);
         world.knows_forks = plan.has(Feature::Forks);
-        world.server = self.server(plan);
+        (world.server, world.former_server) =
+            (self.server(plan, self.life), self.server(plan, self.life - 1));
         let may_crash = plan.weights.crash_inside > 0 && !self.in_memory;
         world.crash_replacing_per_mille = if may_crash { 400 } else { 0 };
         Process::new(self.life, world, server, self.settings.clone(), feed_token)

@@ -20,6 +20,7 @@ use redisraft_model::status::{HandoverStatus, State, Status};
 use redisraft_net::{Caller, PeerIdentity};
 use redisraft_node::requests::without_node;
 use redisraft_node::runtime::replicas::Replicas;
+use redisraft_node::versions::{self, FormerRun};
 use redisraft_node::{Fatal, Node, Start, World, runtime};
 use redisraft_restore::Restorer;
 use redisraft_storage::snapshot::{Done, Job};
@@ -149,7 +150,10 @@ impl Process {
             feed_token: self.feed_token.clone(),
         };
         (self.durable_told, self.judged) = (0, 0);
-        let node = Node::new(start, &mut self.world);
+        let mut node = Node::new(start, &mut self.world);
+        if let Some(server) = self.world.former_server.take().filter(|_| self.life > 1) {
+            versions::resume(&mut node, &mut self.world, FormerRun { server, dump: None })?;
+        }
         // A dump that was finished while the process was being killed.
         let dump = Path::new(DATA_DIRECTORY).join(runtime::dump_name(node.cluster_id(), node.id()));
         self.world.snapshot(Job::Discard { file: dump });

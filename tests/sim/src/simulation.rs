@@ -240,6 +240,8 @@ pub struct Simulation {
     pub healed: bool,
     /// The machine whose dataset was made to differ.
     pub planted_at: Option<Host>,
+    /// That machine has led since, and so may overrule the others.
+    pub is_leader_planted: bool,
     pub planting: Random,
     /// Clients ask for nothing new.
     pub quiet: bool,
@@ -291,6 +293,7 @@ impl Simulation {
             rolling: None,
             healed: false,
             planted_at: None,
+            is_leader_planted: false,
             planting: Random::new(seed, crate::digests::PLANTING),
             administrators: Default::default(),
             quiet: false,

@@ -85,6 +85,8 @@ pub struct SimWorld {
     /// The callers that were turned away in this turn, and why.
     pub turned_away: Vec<(Caller, String)>,
     pub server: Option<Server>,
+    /// That of the machine's last process.
+    pub former_server: Option<Server>,
     /// The protocol that is spoken with each of them.
     pub versions: SmallMap<NodeId, u32>,
     /// Who was not dialled before.
@@ -128,6 +130,7 @@ impl SimWorld {
             incarnations: SmallMap::default(),
             turned_away: Vec::new(),
             server: None,
+            former_server: None,
             versions: SmallMap::default(),
             dialled: Vec::new(),
             wanted: None,

@@ -27,14 +27,27 @@ impl StateReader {
     /// Reads the states if they were asked for in the leadership `epoch`. Returns the attempt, which belongs in the next mark.
     pub fn read_if_due(&self, server: &impl Commands, epoch: Epoch, bridge: &Bridge) -> Option<u64> {
         let (wanted, attempt, keys) = self.0.take()?;
-        let states = match bridge.rollback_blocker() {
-            _ if wanted != epoch => Err(Unread::NotNow),
-            Some(blocker) => Err(Unread::Refused(format!("on the leader {blocker}"))),
-            None => read(server, keys),
-        };
+        let states =
+            if wanted == epoch { read_unless_blocked(server, keys, bridge) } else { Err(Unread::NotNow) };
         let is_read = states.is_ok();
         bridge.tell_raft(ToNode::StatesRead { attempt, states });
         is_read.then_some(attempt)
+    }
+}
+
+/// Reads the states from a sealed server. Its dataset stands still, so no mark is needed.
+pub fn read_now(server: &impl Commands, attempt: u64, keys: Vec<Key>, bridge: &Bridge) {
+    bridge.tell_raft(ToNode::SealedStatesRead { attempt, states: read_unless_blocked(server, keys, bridge) });
+}
+
+fn read_unless_blocked(
+    server: &impl Commands,
+    keys: Vec<Key>,
+    bridge: &Bridge,
+) -> Result<Vec<KeyState>, Unread> {
+    match bridge.rollback_blocker() {
+        Some(blocker) => Err(Unread::Refused(format!("on the leader {blocker}"))),
+        None => read(server, keys),
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{AssessedMember, Overview};
 use redisraft_model::cluster::topology::node_name;
 use redisraft_model::replies::tree::{Tree, bulk};
+use redisraft_model::server::defects;
 use redisraft_model::status::preflight::{Certificate, Ineligibility, Validity};
 
 /// `own` is this node's verdict on itself.
@@ -40,6 +41,7 @@ fn member(overview: &Overview, assessed: &AssessedMember) -> Tree {
         ("lag_ms", number(overview.lag_ms(assessed))),
         ("module", text(member.reported.module.as_ref())),
         ("server", text(member.server)),
+        ("server_defects", text(member.server.and_then(defects::warning))),
         ("disk_free_bytes", number(assessed.health().and_then(|health| health.disk_free_bytes))),
         ("backup_interval", number(Some(member.backup.interval_secs))),
         ("backup_last_time", number(Some(member.backup.last_time).filter(|time| *time != 0))),
@@ -50,6 +52,7 @@ fn member(overview: &Overview, assessed: &AssessedMember) -> Tree {
         ("backup_failure", text(Some(&member.backup.failure).filter(|failure| !failure.is_empty()))),
         ("obstacle", text(preflight.ineligibility.map(Ineligibility::word))),
         ("hazard", text(Some(&preflight.restart_risk).filter(|restart_risk| !restart_risk.is_empty()))),
+        ("doubt", text(Some(&preflight.doubt).filter(|line| !line.is_empty()))),
         ("certificate_end_time", number(preflight.certificate_end())),
         (
             "certificate_expiring",

@@ -3,7 +3,9 @@
 use super::condition::Condition;
 use super::{AssessedMember, Overview};
 use redisraft_consensus::NodeId;
+use redisraft_model::server::defects;
 use redisraft_model::status::preflight::{Ineligibility, Validity};
+use std::collections::BTreeSet;
 
 impl Overview<'_> {
     fn about_certificate(
@@ -40,11 +42,18 @@ impl Overview<'_> {
                 ineligibility,
                 disk,
                 memory,
+                at(assessed, &preflight.doubt),
                 self.slow_fork(assessed),
                 self.wrong_clock(assessed),
             ]
         };
-        self.members.iter().flat_map(of).flatten().collect()
+        self.members.iter().flat_map(of).flatten().chain(self.defects()).collect()
+    }
+
+    /// One sentence for each release of the server with known defects.
+    fn defects(&self) -> BTreeSet<String> {
+        let with_data = self.members.iter().filter(|assessed| !assessed.member.node_role.is_witness);
+        with_data.filter_map(|assessed| defects::warning(assessed.member.server?)).collect()
     }
 
     fn slow_fork(&self, assessed: &AssessedMember) -> Option<String> {

@@ -28,6 +28,7 @@ pub struct Findings {
     pub restart_risks: BTreeMap<RestartRisk, String>,
     pub certificates: Vec<Certificate>,
     pub shortages: Shortages,
+    pub doubt: String,
     pub gateways: Arc<Gateways>,
     pub timings: Option<Arc<Timings>>,
 }
@@ -39,6 +40,7 @@ impl Findings {
             restart_risk: self.restart_risks.values().next().cloned().unwrap_or_default(),
             certificates: self.certificates.clone(),
             shortages: self.shortages.clone(),
+            doubt: self.doubt.clone(),
         }
     }
 }
@@ -101,6 +103,12 @@ impl SharedFindings {
                 _ => {}
             }
         }
+    }
+
+    /// The line is logged, and shown until the process ends or another one follows.
+    pub fn set_doubt(&self, line: String) {
+        log::warn!("{line}");
+        self.update(|it| std::mem::replace(&mut it.doubt, line) != it.doubt);
     }
 
     pub fn set_certificates(&self, certificates: &[Certificate]) {

@@ -24,7 +24,7 @@ use crate::server::capabilities::Capabilities;
 use crate::settings::Settings;
 use crate::shared_config::{Edit, FromServer, ToServer};
 use crate::status::Status;
-use redisraft_consensus::{Index, NodeId};
+use redisraft_consensus::{Index, NodeId, Position};
 use redisraft_net::{Encryption, Forward, Forwarded, PeerIdentity};
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -154,6 +154,20 @@ pub enum ToNode {
     /// A command in the fed entries up to `through` has failed.
     NotExecuted {
         through: Index,
+    },
+    /// The server has stopped, and its stream ends at `offset`. The reply is the entry of a parting dump, if one is of use.
+    Parting {
+        offset: u64,
+        reply: Sender<Option<Position>>,
+    },
+    Parted {
+        position: Position,
+        bytes: u64,
+    },
+    /// The reply to `ReadSealedStates`.
+    SealedStatesRead {
+        attempt: u64,
+        states: Result<Vec<KeyState>, Unread>,
     },
     /// The reply to `ReadStates`.
     StatesRead {
@@ -335,6 +349,11 @@ pub enum ToMain {
         epoch: Epoch,
         attempt: u64,
         order: Box<Order>,
+    },
+    /// The sealed server reads the states of these keys at once.
+    ReadSealedStates {
+        attempt: u64,
+        keys: Vec<Key>,
     },
     /// Like `Snapshot`, but the server reads the states of these keys instead of forking. The reply is `StatesRead`.
     ReadStates {

@@ -1,5 +1,6 @@
 //! The keys that a deposed leader asks its leader for, and their states. `node/replication/rollback/` has the rules.
 
+use redisraft_resp::encode_command;
 use std::fmt;
 
 /// The most keys that a leader reads at once, and the most memory that their values take. Its clients wait meanwhile.
@@ -30,6 +31,29 @@ pub struct KeyState {
     pub dump: Option<Vec<u8>>,
     /// In milliseconds since 1970, or 0 if the key does not expire.
     pub expiry_ms: u64,
+}
+
+/// The commands that give keys these states. Like entries, they begin and end in database 0.
+pub fn restoring(states: impl IntoIterator<Item = KeyState>) -> Vec<u8> {
+    let (mut out, mut selected) = (Vec::new(), 0);
+    let mut select = |out: &mut Vec<u8>, database: u32| {
+        if std::mem::replace(&mut selected, database) != database {
+            encode_command(out, &[b"SELECT", database.to_string().as_bytes()]);
+        }
+    };
+    for KeyState { key: Key { database, name }, dump, expiry_ms } in states {
+        select(&mut out, database);
+        let expiry = expiry_ms.to_string();
+        match dump {
+            Some(dump) => encode_command(
+                &mut out,
+                &[b"RESTORE", &name, expiry.as_bytes(), &dump, b"REPLACE", b"ABSTTL"],
+            ),
+            None => encode_command(&mut out, &[b"DEL", &name]),
+        }
+    }
+    select(&mut out, 0);
+    out
 }
 
 /// Why a leader's server has read no state.

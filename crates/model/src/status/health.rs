@@ -64,7 +64,7 @@ impl Problem {
             Problem::Repairing => "is repairing its log",
             Problem::NoLeader => "hears no leader",
             Problem::MainStalled => "has a stalled main thread",
-            Problem::DatasetDiffers => "has another dataset than the majority",
+            Problem::DatasetDiffers => "has another dataset than the leader or the majority",
             Problem::SelfTestFailed => "has failed the self-test, and never leads",
             Problem::Loading => "is loading its dataset or changing its role",
             Problem::Executing => "has a server that is catching up",

@@ -214,6 +214,8 @@ pub struct ComparisonStatus {
     pub different: u64,
     /// This node's dataset is known to be wrong, and has not been replaced yet.
     pub differs: bool,
+    /// The dataset is being replaced, only because another version of the server may have computed other values.
+    pub is_unproven: bool,
     pub slices: SliceStatus,
 }
 

@@ -200,6 +200,8 @@ pub struct Preflight {
     /// Those in use, at most one for each audience and part.
     pub certificates: Vec<Certificate>,
     pub shortages: Shortages,
+    /// Why a value here may not be the one that clients have seen; empty if there is no such reason.
+    pub doubt: String,
 }
 
 impl Preflight {

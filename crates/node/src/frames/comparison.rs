@@ -15,7 +15,9 @@ pub enum ComparisonFrame {
     Digest { at: Position, digest: Option<Digest> },
     /// Precedes `Digest`.
     Values { at: Position, values: ModuleValues },
-    /// The leader tells a node that its dataset differs from the majority's.
+    /// Precedes a `Differs` of either family if the leader's dataset prevails, although the majority has another.
+    Overruled { at: Position },
+    /// The leader tells a node that its dataset is to be replaced.
     Differs { at: Position },
     /// A witness, or a node with a wrong dataset, asks the leader for a snapshot of entry `through` or a later one.
     Renew { through: Index },
@@ -31,6 +33,7 @@ pub(super) fn encode(frame: &ComparisonFrame) -> Encoded {
         ComparisonFrame::Values { at, values } => {
             (Kind::Values, [&position(at)[..], &values.readers, &values.digest].concat())
         }
+        ComparisonFrame::Overruled { at } => (Kind::Overruled, position(at)),
         ComparisonFrame::Differs { at } => (Kind::Differs, position(at)),
         ComparisonFrame::Renew { through } => (Kind::Renew, through.to_le_bytes().to_vec()),
     };
@@ -55,6 +58,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<Compari
             at: fields.position()?,
             values: ModuleValues { readers: digest(&mut fields)?, digest: digest(&mut fields)? },
         },
+        Kind::Overruled => ComparisonFrame::Overruled { at: fields.position()? },
         Kind::Differs => ComparisonFrame::Differs { at: fields.position()? },
         Kind::Renew => ComparisonFrame::Renew { through: fields.u64()? },
     };
@@ -84,6 +88,7 @@ mod tests {
                 at,
                 values: ModuleValues { readers: [1; DIGEST_BYTES], digest: [2; DIGEST_BYTES] },
             },
+            ComparisonFrame::Overruled { at },
             ComparisonFrame::Differs { at },
             ComparisonFrame::Renew { through: u64::MAX },
         ] {

@@ -93,6 +93,7 @@ kinds! {
         Differs = 98 since 2,
         Renew = 99 since 2,
         Values = 100 since 3,
+        Overruled = 109 since 5,
     }
     Slices {
         Read = 101 since 4,

@@ -83,7 +83,7 @@ impl NodeMetadata {
         if node_role.declines_vote {
             text += &format!("\nvoter=no\nexecuted={}", self.applied);
         }
-        let Preflight { ineligibility, restart_risk, certificates, shortages } = &self.preflight;
+        let Preflight { ineligibility, restart_risk, certificates, shortages, doubt } = &self.preflight;
         if node_role.priority != 0 {
             // A leader of release 0.3 does not know of ineligibility, and must not prefer a node that is ineligible.
             let key = if ineligibility.is_some() { "idle_priority" } else { "priority" };
@@ -91,7 +91,8 @@ impl NodeMetadata {
         }
         text.extend(ineligibility.map(|ineligibility| format!("\nobstacle={}", ineligibility.word())));
         let unanswered = self.unanswered.as_ref().map(Unanswered::to_words).unwrap_or_default();
-        let lines = [("hazard", restart_risk.as_str()), ("unanswered", unanswered.as_str())];
+        let lines =
+            [("hazard", restart_risk.as_str()), ("unanswered", unanswered.as_str()), ("doubt", doubt)];
         for (key, line) in lines.into_iter().chain(shortages.named()) {
             if !line.is_empty() {
                 text +=
@@ -145,6 +146,7 @@ impl NodeMetadata {
                 "priority" | "idle_priority" => metadata.node_role.priority = value.parse().ok()?,
                 "obstacle" => metadata.preflight.ineligibility = Some(Ineligibility::of_word(value)),
                 "hazard" => metadata.preflight.restart_risk = truncated(value, MAX_TROUBLE_BYTES).to_string(),
+                "doubt" => metadata.preflight.doubt = truncated(value, MAX_TROUBLE_BYTES).into(),
                 "unanswered" => {
                     let words = value.chars().take(MAX_UNANSWERED_CHARS).collect::<String>();
                     metadata.unanswered = Some(Unanswered::of_words(&words))
@@ -260,6 +262,7 @@ mod tests {
                 restart_risk: "no key".into(),
                 certificates: Vec::from_iter(Certificate::named("clients_other_authority", 1, 2)),
                 shortages: Shortages { disk: "no disk".into(), memory: "no memory".into() },
+                doubt: "another server".into(),
             },
             unanswered: Some(Unanswered::Forwarded("no answer within 3000 ms".into())),
             gateways: Arc::new(Gateways { listed: vec![gateway(server), gateway(None)], unlisted: 3 }),

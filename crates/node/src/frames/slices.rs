@@ -28,7 +28,7 @@ pub enum SliceFrame {
     Read { id: SliceId, items: Bytes, is_last: bool },
     /// The reply to `Read`.
     Reply { id: SliceId, readout: Result<Readout, Unread> },
-    /// The leader tells a node that it has read the slice otherwise than the majority. `text` names the key.
+    /// The leader tells a node that its dataset is to be replaced. `text` names the key.
     Differs { id: SliceId, text: String },
 }
 

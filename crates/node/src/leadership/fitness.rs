@@ -36,6 +36,9 @@ pub(super) fn assess(metadata: Option<&NodeMetadata>, health: Option<&Health>) -
             (Fitness::Hindered, problem.phrase())
         }
         (_, Some(ineligibility)) => (Fitness::Hindered, ineligibility.phrase()),
+        (Some(problem @ Problem::Loading), _) if metadata.is_some_and(|it| it.abstains) => {
+            (Fitness::Declines, problem.phrase())
+        }
         (Some(Problem::Loading | Problem::Executing), _) => (Fitness::Slow, ""),
         _ if health.is_none() && is_troubled => (Fitness::Hindered, "has reported a stall or an error"),
         _ => (Fitness::Fit, ""),

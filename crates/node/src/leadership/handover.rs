@@ -100,6 +100,8 @@ pub(super) struct View<'a> {
     pub server: &'a LocalServer,
     pub is_main_stalled: bool,
     pub is_blocked: bool,
+    /// The states of keys must be logged for members with another server (`repair/versions/`).
+    pub owes_states: bool,
     /// The last entry that the target holds, or `None` if it is not reachable.
     pub matched: Option<Index>,
 }
@@ -323,7 +325,7 @@ impl Attempt {
             }
         }
         let is_committed = view.raft.commit() == last || self.cause == Cause::Stuck;
-        if is_committed && matched == last && self.is_drained(server) {
+        if is_committed && matched == last && self.is_drained(view) {
             self.phase = Phase::Transferring;
             return Ok(Some(Step::Transfer(self.target)));
         }
@@ -331,9 +333,11 @@ impl Attempt {
     }
 
     /// Whether everything that the server has executed is in the log and answered.
-    fn is_drained(&self, server: &LocalServer) -> bool {
+    fn is_drained(&self, view: &View) -> bool {
         match self.phase {
-            Phase::Draining { offset } => offset.is_none_or(|offset| server.is_drained_to(offset)),
+            Phase::Draining { offset } => {
+                offset.is_none_or(|offset| view.server.is_drained_to(offset) && !view.owes_states)
+            }
             _ => false,
         }
     }

@@ -432,6 +432,7 @@ impl Node {
             server: &self.server,
             is_main_stalled: self.leadership.watchdog.stalls().main,
             is_blocked: self.leadership.progress.is_blocked(),
+            owes_states: self.repair.versions.owes_states(self.raft.last().index),
             matched: progress.map(|(_, peer)| peer.matched),
         };
         match self.leadership.handover.advance(&view) {

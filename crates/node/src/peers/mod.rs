@@ -263,9 +263,9 @@ impl Node {
             }
             Problem::NoLeader => self.raft.role() != Role::Leader && !self.hears_other_leader(now_us),
             Problem::MainStalled => self.leadership.watchdog.stalls().main,
-            Problem::DatasetDiffers => self.repair.datasets.differs(),
+            Problem::DatasetDiffers => self.repair.datasets.differs() && !self.repair.datasets.is_unproven(),
             Problem::SelfTestFailed => self.leadership.is_unfit(),
-            Problem::Loading => !self.is_serving(),
+            Problem::Loading => !self.is_serving() || self.repair.datasets.is_unproven(),
             Problem::Executing => lag_ms.is_none_or(|lag_ms| lag_ms > MAX_LAG_MS),
         };
         let others = self.members().0.keys().copied().filter(|id| *id != self.id);

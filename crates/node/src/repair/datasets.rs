@@ -1,4 +1,4 @@
-//! Compares the datasets of all nodes at one log entry, and replaces a dataset that differs from the majority's.
+//! Compares the datasets of all nodes at one log entry, and replaces the datasets that differ.
 //!
 //! The periodic comparison is that of `slices/`. This one forks: for `RAFT.DEBUG DIGEST`, and each interval while a node
 //! cannot read slices.
@@ -21,9 +21,15 @@
 //! Only servers of the same release are compared, because different releases may compute different digests of one
 //! dataset. The values of other modules have a second digest, which counts only if all nodes read them alike.
 //!
+//! If the majority agrees and the leader differs, the leader's dataset prevails, because clients have read it. The nodes
+//! that it overrules still lead if nobody else can. Each dataset that loses is kept in a file (`replaced.rs`).
+//!
 //! Witnesses have no dataset, and do not count. Two nodes beside one thus find a difference, but cannot tell who is right.
 
+use super::replaced::{Replaced, replaced_name};
 use super::slices::{self, Effect, Slices};
+use super::verdict::{Known, consequence, judge};
+use super::versions::all_trust_the_leader;
 use crate::frames::{ComparisonFrame, Frame, SliceFrame, kinds};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
@@ -31,8 +37,8 @@ use redisraft_consensus::{Index, Input, NodeId, Position, Role};
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
 use redisraft_model::dataset::digest::{Digest, IN_VALUES, ModuleValues};
 use redisraft_model::dataset::slices::{Slice, Unread};
-use redisraft_model::server::version::Server;
 use redisraft_model::status::ComparisonStatus;
+use redisraft_storage::snapshot::Job;
 use redisraft_text::hex;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,8 +108,19 @@ struct Own {
     told: bool,
 }
 
-/// This node's dataset differs from the majority's, until it has loaded a snapshot of entry `index` or a later one.
+/// Why a dataset is replaced. The gravest comes last, and is the only one that keeps a node from leading for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    /// Another version of the server may have computed other values.
+    Unproven,
+    /// It differs from the leader's, although the majority has it.
+    Overruled,
+    Wrong,
+}
+
+/// This node's dataset is not to be used, until it has loaded a snapshot of entry `index` or a later one.
 struct Difference {
+    cause: Cause,
     index: Index,
     ask_again_us: u64,
 }
@@ -123,6 +140,9 @@ pub(crate) struct Comparisons {
     /// `LocalServer::loads` at the last digest, which identifies the dataset that was compared.
     own_load: u64,
     difference: Option<Difference>,
+    /// The entry of the last `Overruled`.
+    overruled_at: Option<Position>,
+    pub replaced: Replaced,
     /// On a leader, when the next comparison is due.
     next_us: Option<u64>,
     /// On a leader, the interval that is running.
@@ -142,9 +162,33 @@ impl Comparisons {
         self.own.as_ref().is_some_and(|own| own.told)
     }
 
-    /// This node's dataset is known to be wrong.
+    /// This node's dataset is to be replaced.
     pub fn differs(&self) -> bool {
         self.difference.is_some()
+    }
+
+    fn cause(&self) -> Option<Cause> {
+        self.difference.as_ref().map(|difference| difference.cause)
+    }
+
+    /// It is to be replaced, although no difference has been seen.
+    pub fn is_unproven(&self) -> bool {
+        self.cause() == Some(Cause::Unproven)
+    }
+
+    /// It is to be replaced, but is better than having no leader.
+    pub fn is_in_doubt(&self) -> bool {
+        self.cause().is_some_and(|cause| cause < Cause::Wrong)
+    }
+
+    /// Keeps such a dataset, because this node has been elected.
+    pub fn keep_doubtful<W: World>(&mut self, world: &W) {
+        let kept = self.difference.take_if(|difference| difference.cause < Cause::Wrong);
+        if kept.is_some_and(|difference| difference.cause == Cause::Overruled) {
+            let text = "the dataset differed from that of the last leader, which was lost before it could pass its own on: \
+                        values that clients have read there have changed, see docs/compare-datasets.md";
+            world.bridge().findings.set_doubt(text.into());
+        }
     }
 
     /// Whether a snapshot of entry `index` should replace this node's dataset.
@@ -172,6 +216,9 @@ impl Comparisons {
     pub fn feed_replaced(&mut self) {
         self.own = None;
         self.slices.follower.feed_replaced();
+        if !matches!(self.replaced, Replaced::Due { .. }) {
+            self.replaced.fail("the server's link to the module has ended");
+        }
     }
 
     /// The log lost `from` and all after it.
@@ -187,7 +234,13 @@ impl Comparisons {
     }
 
     pub fn status(&self) -> ComparisonStatus {
-        ComparisonStatus { differs: self.differs(), slices: self.slices.status(), ..self.last }
+        let is_unproven = self.is_unproven();
+        ComparisonStatus {
+            differs: self.differs() && !is_unproven,
+            is_unproven,
+            slices: self.slices.status(),
+            ..self.last
+        }
     }
 
     /// Moves the next comparison if `raft.digest-interval` has changed. One that an administrator waits for stays due.
@@ -310,7 +363,8 @@ impl Node {
     fn pump_slices<W: World>(&mut self, world: &mut W, now_us: u64) -> Result<(), Fatal> {
         let (interval_us, leads) =
             (self.settings.digest_interval_secs * 1_000_000, self.raft.role() == Role::Leader);
-        let epoch = self.server.epoch().filter(|_| !self.repair.datasets.differs());
+        let is_free = !self.repair.datasets.differs() && !self.repair.versions.is_comparing();
+        let epoch = self.server.epoch().filter(|_| is_free);
         if !self.repair.datasets.slices.look(now_us, interval_us, leads, epoch) {
             return Ok(());
         }
@@ -320,14 +374,18 @@ impl Node {
             epoch: epoch.filter(|_| self.all_read_slices(world)),
             members: self.members_with_data(world),
             last: self.raft.last().index,
+            leader_prevails: all_trust_the_leader(self, world),
         };
         let snapshots = &mut self.snapshots;
         for effect in self.repair.datasets.slices.turn(&view, || snapshots.next_attempt()) {
             match effect {
                 Effect::Tell(message) => world.bridge().tell_main(message),
                 Effect::Send(to, frame) => world.send(to, Frame::Slices(frame)),
+                Effect::Overrule(to, at) => {
+                    world.send(to, Frame::Comparison(ComparisonFrame::Overruled { at }))
+                }
                 Effect::Compared { index, equal, different } => self.compared(index, equal, different),
-                Effect::Differs { index } => self.dataset_differs(world, index)?,
+                Effect::Differs { at } => self.lose_comparison(world, at)?,
             }
         }
         self.reports.touch();
@@ -364,7 +422,10 @@ impl Node {
             let (leader, reply) = slices.follower.reply(readout, |index| self.raft.term_at(index));
             return world.send(leader, Frame::Slices(reply));
         }
-        slices.on_slice(attempt, slice, world.now_us());
+        match self.repair.versions.awaits_slice(attempt) {
+            true => self.repair.versions.on_slice(attempt, slice),
+            false => slices.on_slice(attempt, slice, world.now_us()),
+        }
     }
 
     pub(crate) fn on_slice_frame<W: World>(
@@ -389,13 +450,16 @@ impl Node {
                         .send(from, Frame::Slices(SliceFrame::Reply { id, readout: Err(Unread::NotNow) })),
                 }
             }
+            SliceFrame::Reply { id, readout } if self.repair.versions.awaits_slice(id.number) => {
+                self.repair.versions.on_reply(from, id, readout)
+            }
             SliceFrame::Reply { id, readout } => datasets.slices.on_reply(from, id, readout, world.now_us()),
             SliceFrame::Differs { id, text }
                 if datasets.slices.follower.has_answered(id) && !datasets.differs() =>
             {
                 log::error!("on this node {text}");
                 datasets.slices.note_difference(format!("node {}: {text}", self.id));
-                return self.dataset_differs(world, id.at.index);
+                return self.lose_comparison(world, id.at);
             }
             SliceFrame::Differs { .. } => {}
         }
@@ -406,6 +470,7 @@ impl Node {
     /// arrived already.
     pub(crate) fn digest_marked<W: World>(&mut self, world: &mut W, attempt: u64, at: Position) {
         self.repair.datasets.slices.marked(attempt, at);
+        self.repair.versions.marked(attempt, at);
         let current = self.repair.datasets.current.as_mut();
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
         comparison.at = Some(at);
@@ -478,9 +543,10 @@ impl Node {
                     comparison.values.insert(from, values);
                 }
             }
+            ComparisonFrame::Overruled { at } => self.repair.datasets.overruled_at = Some(at),
             // Another dataset may have been loaded since.
             ComparisonFrame::Differs { at } if self.repair.datasets.own_load == self.server.loads => {
-                return self.dataset_differs(world, at.index);
+                return self.lose_comparison(world, at);
             }
             ComparisonFrame::Differs { .. } => {}
             ComparisonFrame::Renew { through }
@@ -525,7 +591,8 @@ impl Node {
         };
         let with_digest = |member: &slices::Member| member.with(digests.get(&member.id).copied().flatten());
         let known: Vec<Known> = self.members_with_data(world).iter().map(with_digest).collect();
-        let verdict = judge(&known);
+        let mut verdict = judge(&known);
+        let overrules = all_trust_the_leader(self, world) && verdict.side_with(self.id, &known);
         let (equal, different) = (verdict.equal as u64, verdict.different.len() as u64);
         self.compared(at.index, equal, different);
         let answer = match (verdict.is_decided, &verdict.different[..]) {
@@ -540,8 +607,9 @@ impl Node {
             (true, different) => {
                 let names: Vec<String> = different.iter().map(NodeId::to_string).collect();
                 let text = format!("the dataset of node {} differs at entry {}", names.join(", "), at.index);
-                log::error!("{text}: it will be replaced by the majority's");
-                Answer::Refused(format!("{text}: it will be replaced by the majority's"))
+                let text = format!("{text}: {}", consequence(overrules));
+                log::error!("{text}");
+                Answer::Refused(text)
             }
             (false, []) => Answer::Refused(format!(
                 "no result for entry {}: fewer than a majority of nodes with the same server version have \
@@ -557,13 +625,32 @@ impl Node {
         self.repair.datasets.answer_comparison(world, answer);
         if verdict.is_decided {
             for id in verdict.different {
+                if overrules {
+                    world.send(id, Frame::Comparison(ComparisonFrame::Overruled { at }));
+                }
                 match id == self.id {
-                    true => self.dataset_differs(world, at.index)?,
+                    true => self.lose_comparison(world, at)?,
                     false => world.send(id, Frame::Comparison(ComparisonFrame::Differs { at })),
                 }
             }
         }
         Ok(())
+    }
+
+    /// Takes the verdict that this node's dataset at entry `at` is to be replaced.
+    fn lose_comparison<W: World>(&mut self, world: &mut W, at: Position) -> Result<(), Fatal> {
+        let dump_bytes = self.snapshots.newest.as_ref().map_or(0, |about| about.id.bytes);
+        self.repair.datasets.replaced.want(world.bridge().disk_free_bytes(), dump_bytes, world.now_us());
+        if self.repair.datasets.overruled_at.take() != Some(at) {
+            return self.dataset_differs(world, at.index);
+        }
+        log::error!(
+            "the dataset of this node differs from the leader's at entry {}: it answers no reads until it has loaded a \
+             snapshot of the leader",
+            at.index
+        );
+        // The leader may have changed a value without an entry, after its snapshot of this one.
+        self.replace_dataset(world, at.index + 1, Cause::Overruled)
     }
 
     /// Stops using this node's wrong dataset for reads, snapshots and leadership.
@@ -572,29 +659,65 @@ impl Node {
             "the dataset of this node differs from the majority's at entry {index}: it answers no reads and \
              does not lead until it has loaded a snapshot of another node"
         );
+        self.replace_dataset(world, index, Cause::Wrong)
+    }
+
+    pub(super) fn replace_dataset<W: World>(
+        &mut self,
+        world: &mut W,
+        index: Index,
+        cause: Cause,
+    ) -> Result<(), Fatal> {
         // This node's own snapshot may be wrong too, and only a later one can replace it.
         let index = index.max(self.snapshots.newest_index() + 1);
-        self.repair.datasets.difference = Some(Difference { index, ask_again_us: 0 });
+        let difference = &mut self.repair.datasets.difference;
+        let (index, cause) =
+            difference.as_ref().map_or((index, cause), |it| (it.index.max(index), it.cause.max(cause)));
+        *difference = Some(Difference { cause, index, ask_again_us: 0 });
         self.snapshots.abandon();
         self.abstain(world)?;
         self.report_now(world);
         Ok(())
     }
 
+    /// Has the server dump a dataset that has lost a comparison.
+    fn keep_replaced<W: World>(&mut self, world: &mut W, now_us: u64) {
+        if !self.repair.datasets.replaced.is_due(now_us)
+            || self.snapshots.has_child()
+            || self.repair.datasets.is_computing()
+        {
+            return;
+        }
+        if let Some(feed) = self.server.feed_for_fork() {
+            let attempt = self.snapshots.next_attempt();
+            world.feed_write(feed.snapshot(attempt, &replaced_name(&self.cluster_id, self.id)));
+            self.repair.datasets.replaced = Replaced::Dumping { attempt };
+        }
+    }
+
+    pub(crate) fn erase_replaced<W: World>(&mut self, world: &mut W) {
+        self.repair.datasets.replaced.erase();
+        world.snapshot(Job::Discard { file: replaced_name(&self.cluster_id, self.id).into() });
+    }
+
     fn ask_for_dataset<W: World>(&mut self, world: &mut W, now_us: u64) {
+        self.keep_replaced(world, now_us);
         let leader = self.raft.leader().filter(|leader| *leader != self.id);
+        let is_keeping = self.repair.datasets.replaced != Replaced::Idle;
         let Some(difference) = &mut self.repair.datasets.difference else { return };
         if now_us < difference.ask_again_us {
             return;
         }
-        difference.ask_again_us = now_us + RENEW_US;
-        if let Some(leader) = leader {
+        // A load would end the dump.
+        difference.ask_again_us = now_us + if is_keeping { crate::forks::POLL_US } else { RENEW_US };
+        if let Some(leader) = leader.filter(|_| !is_keeping) {
             world.send(leader, Frame::Comparison(ComparisonFrame::Renew { through: difference.index }));
         }
     }
 
     /// Ends the difference if the snapshot of entry `index`, which replaces the dataset, is new enough.
     pub(crate) fn dataset_renewed<W: World>(&mut self, world: &mut W, index: Index) -> Result<(), Fatal> {
+        self.repair.versions.received(index);
         match self.repair.datasets.difference.take_if(|difference| difference.index <= index) {
             Some(_) => {
                 log::info!("the dataset of this node matches the others again, from entry {index} on");
@@ -611,90 +734,15 @@ impl Node {
 
     pub(crate) fn abstains(&self) -> bool {
         self.leadership.watchdog.stalls().any()
-            || self.repair.datasets.differs()
+            || self.repair.datasets.cause() == Some(Cause::Wrong)
+            || self.repair.versions.abstains(self.repair.datasets.is_in_doubt())
             || self.leadership.is_unfit()
-    }
-}
-
-/// One member's part in a comparison.
-pub(super) struct Known {
-    pub id: NodeId,
-    pub voting: bool,
-    pub server: Option<Server>,
-    pub digest: Option<Digest>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Verdict {
-    /// More than half of the voters have one digest.
-    pub is_decided: bool,
-    /// The number of nodes with the most common digest.
-    equal: usize,
-    /// The nodes with a different digest although their server is of the same release.
-    pub different: Vec<NodeId>,
-}
-
-pub(super) fn judge(known: &[Known]) -> Verdict {
-    let voters = known.iter().filter(|node| node.voting).count();
-    // Patch releases do not change the digest.
-    let release =
-        |node: &Known| node.server.map(|server| (server.kind, server.version[0], server.version[1]));
-    let same = |one: &Known, other: &Known| {
-        one.digest.is_some() && one.digest == other.digest && release(one) == release(other)
-    };
-    let supporters = |node: &Known| known.iter().filter(|other| other.voting && same(node, other)).count();
-    let with_digest = known.iter().filter(|node| node.digest.is_some());
-    let Some(commonest) = with_digest.max_by_key(|node| supporters(node)) else {
-        return Verdict { is_decided: false, equal: 0, different: Vec::new() };
-    };
-    let is_different = |node: &&Known| {
-        node.digest.is_some() && node.digest != commonest.digest && release(node) == release(commonest)
-    };
-    Verdict {
-        is_decided: supporters(commonest) > voters / 2,
-        equal: known.iter().filter(|node| same(commonest, node)).count(),
-        different: known.iter().filter(is_different).map(|node| node.id).collect(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn known(id: NodeId, server: &str, digest: u8) -> Known {
-        let digest = (digest > 0).then_some([digest; 20]);
-        Known { id, voting: true, server: server.parse().ok(), digest }
-    }
-
-    #[test]
-    fn the_majority_is_right_and_who_has_another_digest_is_wrong() {
-        let redis = "redis 8.0.2";
-        let judge_digests = |digests: &[u8]| {
-            let nodes: Vec<Known> =
-                (1..).zip(digests).map(|(id, digest)| known(id, redis, *digest)).collect();
-            let Verdict { is_decided, equal, different } = judge(&nodes);
-            (is_decided, equal, different)
-        };
-        assert_eq!(judge_digests(&[5, 5, 5]), (true, 3, vec![]));
-        assert_eq!(judge_digests(&[5, 6, 5]), (true, 2, vec![2]));
-        assert_eq!(judge_digests(&[6, 5, 5]), (true, 2, vec![1]));
-        assert_eq!(judge_digests(&[5, 5, 0]), (true, 2, vec![]), "one does not answer");
-        assert_eq!(judge_digests(&[5, 0, 0]), (false, 1, vec![]), "one is no majority");
-        assert_eq!(judge_digests(&[0, 0, 0]), (false, 0, vec![]));
-        let (is_decided, equal, different) = judge_digests(&[5, 6]);
-        assert_eq!((is_decided, equal, different.len()), (false, 1, 1), "nobody knows which of two is right");
-    }
-
-    #[test]
-    fn servers_of_other_releases_prove_nothing() {
-        let mut nodes = [known(1, "redis 8.0.2", 5), known(2, "redis 8.0.6", 5), known(3, "redis 7.0.15", 6)];
-        assert_eq!(judge(&nodes), Verdict { is_decided: true, equal: 2, different: vec![] });
-        nodes[1].server = "valkey 8.0.1".parse().ok();
-        assert!(!judge(&nodes).is_decided);
-        nodes[1] = known(2, "redis 8.0.2", 6);
-        nodes[1].voting = false;
-        assert!(!judge(&nodes).is_decided, "a learner is no part of a majority");
-    }
 
     /// Nodes 1 and 2 have arrays. Node 3 is of an earlier release, and node 4 has not answered.
     #[test]

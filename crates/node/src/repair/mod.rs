@@ -1,4 +1,4 @@
-//! Repairs damaged log entries, and a dataset that differs from the majority's, with data from other nodes.
+//! Repairs damaged log entries, and a dataset that differs or may differ, with data from other nodes.
 //!
 //! A *corrupt entry* was durable and can no longer be read. Such entries are found at the start, by reads, and by the
 //! log's scrubber. `entries.rs` fetches sixteen entries or 2 MiB at a time, and the log writes each copy in place. The
@@ -7,23 +7,34 @@
 
 mod datasets;
 mod entries;
+pub(crate) mod replaced;
 mod slices;
+mod verdict;
+pub mod versions;
 
 use datasets::Comparisons;
 use entries::EntryRepair;
+use redisraft_consensus::Index;
+use versions::Versions;
 
 /// The repairs in progress.
 pub(super) struct Repair {
     pub entries: EntryRepair,
     pub datasets: Comparisons,
+    pub versions: Versions,
 }
 
 impl Repair {
-    pub fn new(seed: u64) -> Repair {
-        Repair { entries: EntryRepair::default(), datasets: Comparisons::new(seed) }
+    /// For a log that ends at entry `last`.
+    pub fn new(seed: u64, last: Index) -> Repair {
+        Repair {
+            entries: EntryRepair::default(),
+            datasets: Comparisons::new(seed),
+            versions: Versions::new(last),
+        }
     }
 
     pub fn deadline_us(&self) -> u64 {
-        self.entries.deadline_us().min(self.datasets.deadline_us())
+        self.entries.deadline_us().min(self.datasets.deadline_us()).min(self.versions.deadline_us())
     }
 }

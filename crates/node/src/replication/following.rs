@@ -106,6 +106,7 @@ impl Node {
         let digest_at = self.repair.datasets.feed_stop().map(|at| at.index);
         let end = digest_at.map_or(commit, |at| at.min(commit));
         let end = if self.sharing.ledger.is_applied() { end } else { 0 }; // N13
+        let end = if self.repair.versions.holds_feed() { 0 } else { end };
         let ServerRole::Following(following) = &mut self.server.role else { return Ok(()) };
         let Following {
             feed: Some(feed),

@@ -249,6 +249,16 @@ impl Node {
         }
     }
 
+    /// Proposes commands that would change nothing in the local server, and that it therefore does not execute.
+    pub(crate) fn propose_executed<W: World>(
+        &mut self,
+        world: &mut W,
+        payload: Vec<u8>,
+    ) -> Result<(), Fatal> {
+        let effects = Effects { crc: crc32fast::hash(&payload), payload: payload.into() };
+        self.propose(world, vec![Piece::Effects(effects)], Published::Nothing)
+    }
+
     /// Proposes all entries at once, then queues the batches. An entry is sent after its batches were executed, so
     /// its commit also confirms leadership for them.
     fn propose<W: World>(

@@ -2,7 +2,7 @@
 
 use super::LocalServer;
 use super::feed::Feed;
-use super::role::{Following, Idle, ServerRole};
+use super::role::{Following, Idle, Leading, ServerRole};
 use redisraft_consensus::Index;
 use redisraft_model::bridge::Epoch;
 use redisraft_model::records::timestamp::Timestamp;
@@ -140,6 +140,27 @@ impl LocalServer {
             && leading.capture.is_empty()
             && leading.batches.is_empty()
             && leading.barriers.is_empty()
+    }
+
+    /// Whether the server is sealed, and everything that it has executed is in the log and answered.
+    pub fn is_drained(&self) -> bool {
+        matches!(&self.role, ServerRole::Leading(Leading { sealed: Some(offset), .. }) if self.is_drained_to(*offset))
+    }
+
+    /// The entry up to which a server that executes nothing any more holds the log, if it holds nothing else. Its own
+    /// stream ends at `offset`, and it has last reported entry `applied`.
+    pub fn resting_index(&self, offset: u64, applied: Index) -> Option<Index> {
+        let index = match &self.role {
+            ServerRole::Leading(leading) => {
+                (leading.capture.offset() == offset && leading.capture.is_empty()).then_some(leading.executed)
+            }
+            ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => {
+                (feed.is_between_chunks() && feed.next() == applied + 1).then_some(applied)
+            }
+            ServerRole::Following(Following { feed: None, holds, .. }) => holds.as_ref().map(|it| it.index),
+            _ => None,
+        };
+        index.filter(|_| self.rollback.is_exact())
     }
 
     /// Whether the server has handed leadership over, and follows once the successor is known.

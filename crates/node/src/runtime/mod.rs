@@ -11,6 +11,7 @@ mod keyring;
 mod leftovers;
 pub mod replicas;
 mod retire;
+mod server_record;
 mod snapshots;
 mod start;
 pub mod takeover;

@@ -3,6 +3,7 @@
 use super::Runtime;
 use super::snapshots::Worker;
 use crate::World;
+use crate::repair::replaced::replaced_name;
 use redisraft_model::bridge::ToMain;
 use redisraft_model::startup::setup::Setup;
 use redisraft_model::status::{State, Status};
@@ -62,6 +63,8 @@ impl Runtime {
         let (id, cluster_id) = (node.id(), node.cluster_id().to_string());
         let leader_addr = node.where_to_go();
         node.retire(&mut self.world);
+        // Most nodes have no such file.
+        let _ = std::fs::remove_file(replaced_name(&cluster_id, id));
         self.drop_node();
         let directory = &self.setup.log_directory;
         match put_away(&self.setup, &format!("removed-{id}")) {

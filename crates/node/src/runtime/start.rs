@@ -6,12 +6,12 @@ use super::leftovers::half_written_dumps;
 use super::retire::put_away;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
-use super::{Runtime, snapshots, takeover};
+use super::{Runtime, server_record, snapshots, takeover};
 use crate::frames::entry_meta;
 use crate::limits::{EXACT_ENTRIES, MEMORY_SEGMENT_MAX_BYTES};
 use crate::membership::random_id;
 use crate::snapshots::dump_name;
-use crate::{Fatal, Node, Start, StoredEntries, World};
+use crate::{Fatal, Node, Start, StoredEntries, World, versions};
 use bytes::Bytes;
 use mio::Waker;
 use redisraft_consensus::{EntryMeta, NodeId, Position};
@@ -198,10 +198,14 @@ impl Runtime {
         self.durable = 0;
         let mut node = Node::new(start, &mut self.world);
         node.resume_rotation(secrets);
+        let dump = PathBuf::from(dump_name(node.cluster_id(), node.id()));
+        let is_dump_taken = self.resume_versions(&mut node, &dump)?;
         node.report_now(&mut self.world); // before any client learns of the cluster
 
         // Remove the dumps that a killed process has left in the working directory, which its path may no longer name.
-        self.world.snapshot(Job::Discard { file: dump_name(node.cluster_id(), node.id()).into() });
+        if !is_dump_taken {
+            self.world.snapshot(Job::Discard { file: dump });
+        }
         for file in half_written_dumps(Path::new(".")) {
             log::info!(
                 "removing {}: the process that was writing this dump did not finish it",
@@ -211,6 +215,19 @@ impl Runtime {
         }
         self.node = Some(node);
         Ok(())
+    }
+
+    /// Tells the node what server the last process has run in. Returns whether the node has taken its parting `dump`.
+    fn resume_versions(&mut self, node: &mut Node, dump: &Path) -> Result<bool, Fatal> {
+        match server_record::read(self.setup.disk.as_ref(), &self.setup.log_directory, dump) {
+            Ok(former) => return versions::resume(node, &mut self.world, former),
+            Err(reason) if node.raft().last().index > 1 => log::info!(
+                "this log is taken to have been written under this version of the server, as that is not recorded: {reason}"
+            ),
+            Err(_) => {}
+        }
+        self.world.record_server(None);
+        Ok(false)
     }
 
     /// The identity of a new cluster's first node, which is its only member.

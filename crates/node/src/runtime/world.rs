@@ -1,7 +1,7 @@
 //! The real world: mio sockets, the log on disk, the monotonic clock.
 
 use super::snapshots::Worker;
-use super::start;
+use super::{server_record, start};
 use crate::frames::Encoded;
 use crate::limits::{ENTRY_TARGET_BYTES, EXACT_ENTRIES};
 use crate::report::{LogReport, PeerReport};
@@ -13,6 +13,7 @@ use redisraft_model::bridge::Bridge;
 use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::Settings;
+use redisraft_model::startup::log_disk::LogDisk;
 use redisraft_model::startup::setup::Setup;
 use redisraft_model::status::Latency;
 use redisraft_model::time::clock;
@@ -21,6 +22,7 @@ use redisraft_storage::log::{CorruptEntry, Entry, Erasure, Log, LogError, Secret
 use redisraft_storage::snapshot::Job;
 use redisraft_text::hex;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -33,6 +35,8 @@ pub(super) struct RealWorld {
     pub snapshots: Option<Worker>,
     /// Replaces the log with an empty one that starts after the given entry.
     replace: start::Replace,
+    disk: Arc<LogDisk>,
+    log_directory: PathBuf,
     server: SocketAddr,
     server_release: Option<Server>,
     server_in_tls: bool,
@@ -52,6 +56,8 @@ impl RealWorld {
             storing: None,
             snapshots: None,
             replace,
+            disk: setup.disk.clone(),
+            log_directory: setup.log_directory.clone(),
             server: setup.server,
             server_release: setup.server_release,
             server_in_tls: setup.server_in_tls,
@@ -146,6 +152,12 @@ impl World for RealWorld {
 
     fn server(&self) -> Option<Server> {
         self.server_release
+    }
+
+    fn record_server(&mut self, dump: Option<(Position, u64)>) {
+        if let Some(server) = self.server_release {
+            server_record::write(self.disk.as_ref(), &self.log_directory, server, dump);
+        }
     }
 
     fn peer_version(&self, peer: NodeId) -> u32 {

@@ -206,6 +206,19 @@ impl Snapshots {
         self.growth.appended(payload_bytes as u64);
     }
 
+    /// Takes a finished dump of an earlier process, which holds the entries up to `position`, as if this one had made it.
+    pub fn adopt_dump(&mut self, position: Position, file: PathBuf, now_us: u64) {
+        self.making = Some(Making {
+            attempt: self.next_attempt(),
+            started_us: now_us,
+            forked: true,
+            position: Some(position),
+            file: Some(file),
+            abandoned: false,
+            keeping: false,
+        });
+    }
+
     /// Marks the dump in progress as unusable.
     pub fn abandon(&mut self) {
         if let Some(making) = self.making.as_mut().filter(|making| !making.keeping) {

@@ -4,7 +4,7 @@ use super::snapshots::about;
 use super::*;
 use crate::frames::{ComparisonFrame, Frame, SliceFrame, SliceId, SnapshotFrame};
 use redisraft_consensus::Role;
-use redisraft_model::bridge::Answer;
+use redisraft_model::bridge::{Answer, ToNode};
 use redisraft_model::dataset::digest::Digest;
 use redisraft_model::dataset::slices::{Readout, Slice, Unread};
 use redisraft_storage::snapshot::{Done, Job};
@@ -72,7 +72,19 @@ impl Driven {
         driven.digested(1, WRONG);
         driven.compared(2);
         driven.compare(2, ComparisonFrame::Differs { at: AT });
+        driven.finish_replaced_dump();
         driven
+    }
+
+    /// No snapshot is asked for before the dataset that has lost is in a file.
+    fn finish_replaced_dump(&mut self) {
+        assert!(self.fed_text().contains("replaced-raft-") && self.compared(2).is_empty());
+        self.world.fed.clear();
+        let saved = ToNode::SnapshotSaved { attempt: 2, file: "replaced".into() };
+        self.node.on_request(&mut self.world, saved).expect("no failure");
+        self.world.now_us += crate::forks::POLL_US;
+        self.turn();
+        assert!(!self.jobs().iter().any(|job| matches!(job, Job::Discard { .. })));
     }
 }
 
@@ -160,8 +172,37 @@ fn a_node_with_another_dataset_than_the_majority_is_told() {
 }
 
 #[test]
-fn a_leader_with_another_dataset_than_the_majority_gives_leadership_away() {
+fn leader_that_differs_from_the_majority_overrules_it() {
     let mut driven = Driven::comparing_leader(WRONG);
+    for peer in [2, 3] {
+        driven.compare(peer, ComparisonFrame::Digest { at: AT, digest: Some(RIGHT) });
+    }
+    for peer in [2, 3] {
+        assert_eq!(
+            driven.compared(peer),
+            [ComparisonFrame::Overruled { at: AT }, ComparisonFrame::Differs { at: AT }]
+        );
+    }
+    assert!(!driven.node.abstains());
+}
+
+#[test]
+fn overruled_follower_abstains_and_wants_a_snapshot_of_a_later_entry() {
+    let mut driven = Driven::fed_follower();
+    driven.compare(2, ComparisonFrame::Compare { at: AT });
+    driven.digested(1, RIGHT);
+    driven.compared(2);
+    driven.compare(2, ComparisonFrame::Overruled { at: AT });
+    driven.compare(2, ComparisonFrame::Differs { at: AT });
+    driven.finish_replaced_dump();
+    assert_eq!(driven.compared(2), [ComparisonFrame::Renew { through: 4 }]);
+    assert!(driven.node.abstains() && driven.node.repair.datasets.is_in_doubt());
+}
+
+#[test]
+fn leader_that_differs_gives_leadership_away_beside_an_earlier_release() {
+    let mut driven = Driven::comparing_leader(WRONG);
+    driven.world.former.insert(3);
     driven.acknowledge(2);
     driven.acknowledge(3);
     for peer in [2, 3] {

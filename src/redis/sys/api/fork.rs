@@ -1,6 +1,9 @@
 //! Work in a forked child of the server, which runs only one at a time.
 
 use super::{Ctx, lock};
+use nix::sys::signal;
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
 use std::ffi::{c_int, c_void};
 
 /// Proves that the code runs in a forked child, whose dataset nothing else changes.
@@ -40,4 +43,16 @@ pub fn kill(child: i32) {
     lock::assert_held();
     // SAFETY: the server checks that this is its child.
     unsafe { api!(RedisModule_KillForkChild)(child) };
+}
+
+/// Whether the child has ended. The server is left to collect it.
+pub fn has_ended(child: i32) -> bool {
+    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    waitid(Id::Pid(Pid::from_raw(child)), flags) != Ok(WaitStatus::StillAlive)
+}
+
+/// Like [`kill`], but does not wait for the child, which a stalled disk may hold.
+pub fn abort(child: i32) {
+    // The only error is that the child has ended.
+    let _ = signal::kill(Pid::from_raw(child), signal::SIGKILL);
 }

@@ -50,6 +50,7 @@ impl Server {
             ToMain::Snapshot { epoch, attempt, file } => self.saver.ask(epoch, attempt, file),
             ToMain::Digest { epoch, attempt } => self.saver.ask_digest(epoch, attempt),
             ToMain::ReadStates { epoch, attempt, keys } => self.rollbacks.ask(epoch, attempt, keys),
+            ToMain::ReadSealedStates { attempt, keys } => self.read_sealed_states(attempt, keys, turn),
             ToMain::RolledBack { keys } => self.rollbacks.ended(&keys),
             ToMain::Slice { epoch, attempt, order } => self.saver.slicer.ask(epoch, attempt, *order),
             ToMain::Forwarded(report) => {

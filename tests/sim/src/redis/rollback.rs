@@ -14,7 +14,7 @@ use crate::plan::Plan;
 use crate::random::Random;
 use crate::{coverage, trace};
 use redisraft_frontend::keyspace::Commands;
-use redisraft_frontend::keyspace::key_states::StateReader;
+use redisraft_frontend::keyspace::key_states::{self, StateReader};
 use redisraft_model::bridge::{Bridge, Epoch};
 use redisraft_model::dataset::rollback::{Key, MAX_STATE_BYTES};
 use redisraft_resp::Reply;
@@ -135,6 +135,16 @@ impl Server {
                 Master { dataset: &mut self.dataset, stream: &mut self.stream, wall_ms: turn.wall_ms };
             master.write(db, &words.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
+    }
+
+    pub(super) fn read_sealed_states(&mut self, attempt: u64, keys: Vec<Key>, turn: &Turn) {
+        coverage::mark("states carried to another server");
+        key_states::read_now(
+            &Local { dataset: &self.dataset, wall_ms: turn.wall_ms },
+            attempt,
+            keys,
+            turn.bridge,
+        );
     }
 
     /// A real server deletes an expired key when it is read, unless clients are paused.

@@ -171,7 +171,7 @@ impl Advice<'_> {
                 &["SCRIPT KILL", "SLOWLOG GET 3"],
             ),
             Problem::DatasetDiffers => (
-                "wait until the node has loaded the majority's dataset. If this recurs, test the host's memory.",
+                "wait until the node has loaded the leader's dataset. If this recurs, test the host's memory.",
                 &[],
             ),
             Problem::SelfTestFailed => (

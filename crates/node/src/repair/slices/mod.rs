@@ -15,11 +15,12 @@
 //! An item that the nodes read differently is a *suspect*. A follower that has more keys than the leader lists its
 //! keys, until one of the extra keys is found and becomes a suspect. The round then speeds up, because it may find that
 //! other nodes are wrong as well. At the end of the round, or after [`INQUIRY_US`], one last slice has all suspects,
-//! and `node/repair/datasets.rs` judges that slice like the digests of whole datasets.
+//! and `node/repair/verdict.rs` judges that slice like the digests of whole datasets.
 //!
 //! * N40 A node answers only with what its dataset held exactly at the slice's entry.
 //! * N41 A node counts as equal only if it has answered every slice of the round.
-//! * N42 A dataset is called wrong only by a majority that has read all suspects alike, at one entry.
+//! * N42 A dataset is replaced only if a majority has read all suspects alike, at one entry. If the leader is not among
+//!   them, its dataset prevails all the same.
 
 mod follower;
 mod round;
@@ -28,7 +29,7 @@ mod tests;
 
 pub(super) use follower::Follower;
 
-use super::datasets::Known;
+use super::verdict::Known;
 use crate::frames::{SliceFrame, SliceId};
 use redisraft_consensus::{Index, NodeId, Position};
 use redisraft_model::bridge::{Epoch, ToMain};
@@ -83,6 +84,8 @@ pub(super) struct View {
     /// This node is among them.
     pub members: Vec<Member>,
     pub last: Index,
+    /// No member has a release in which the majority overrules the leader.
+    pub leader_prevails: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -97,8 +100,10 @@ pub(super) enum Effect {
     },
     /// This node's dataset is wrong.
     Differs {
-        index: Index,
+        at: Position,
     },
+    /// Precedes the `Differs` for a node that has what the majority has.
+    Overrule(NodeId, Position),
 }
 
 /// The slice that is being compared.

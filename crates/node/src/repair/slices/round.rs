@@ -2,13 +2,14 @@
 
 use super::{Effect, INQUIRY_US, View};
 use crate::frames::{SliceFrame, SliceId};
-use crate::repair::datasets::{Known, judge};
+use crate::repair::verdict::{Known, consequence, judge};
 use bytes::Bytes;
 use redisraft_consensus::NodeId;
 use redisraft_model::dataset::digest::DIGEST_BYTES;
 use redisraft_model::dataset::slices::{
     Item, ItemDigest, Order, Part, Readout, Slice, Walk, encode_items, key_name,
 };
+use redisraft_model::server::version::can_follow;
 use redisraft_model::status::SliceStatus;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -313,9 +314,16 @@ impl Round {
         let (mut known, id, index) = (readouts.known(view), readouts.id, readouts.id.at.index);
         // A server may be unable to load the snapshot of another release, so only its own release can overrule it.
         let strict = judge(&known);
-        let wrong = if strict.is_decided { strict.different } else { Vec::new() };
+        let mut wrong = if strict.is_decided { strict.different } else { Vec::new() };
         known.iter_mut().for_each(|node| node.server = None);
-        let verdict = judge(&known);
+        let mut verdict = judge(&known);
+        let overrules = view.leader_prevails && verdict.side_with(view.id, &known);
+        if overrules {
+            let server = |id: NodeId| view.members.iter().find(|member| member.id == id)?.server;
+            let can_load =
+                |id: &NodeId| server(*id).zip(server(view.id)).is_none_or(|it| can_follow(it.0, it.1));
+            wrong = verdict.different.iter().copied().filter(can_load).collect();
+        }
         if verdict.different.is_empty() || !wrong.is_empty() {
             self.suspects.clear();
         }
@@ -325,9 +333,10 @@ impl Round {
             let differs = format!("the dataset of node {node} differs at entry {index}");
             status.difference = format!("node {node}: {text}");
             if wrong.contains(&node) {
-                log::error!("{differs}: it will be replaced by the majority's; {text}");
+                log::error!("{differs}: {}; {text}", consequence(overrules));
+                effects.extend(overrules.then_some(Effect::Overrule(node, id.at)));
                 effects.push(match node == view.id {
-                    true => Effect::Differs { index },
+                    true => Effect::Differs { at: id.at },
                     false => Effect::Send(node, SliceFrame::Differs { id, text }),
                 });
             } else if verdict.is_decided {

@@ -22,6 +22,7 @@ struct Cluster {
     results: Vec<(u64, u64)>,
     /// The nodes that were told that they are wrong, and why.
     wrong: Vec<(NodeId, String)>,
+    overruled: Vec<NodeId>,
 }
 
 fn text(text: &str) -> Content {
@@ -42,6 +43,7 @@ impl Cluster {
                 epoch: Some(1),
                 members: (1..=size).map(member).collect(),
                 last: 9,
+                leader_prevails: true,
             },
             interval_us: HOUR_US,
             keys: vec![keys; size as usize],
@@ -50,6 +52,7 @@ impl Cluster {
             read: Vec::new(),
             results: Vec::new(),
             wrong: Vec::new(),
+            overruled: Vec::new(),
         }
     }
 
@@ -75,6 +78,7 @@ impl Cluster {
                 }
                 Effect::Send(to, SliceFrame::Differs { text, .. }) => self.wrong.push((to, text)),
                 Effect::Differs { .. } => self.wrong.push((1, self.slices.status().difference)),
+                Effect::Overrule(to, _) => self.overruled.push(to),
                 Effect::Compared { equal, different, .. } => self.results.push((equal, different)),
                 other => panic!("{other:?}"),
             }
@@ -146,11 +150,25 @@ fn the_node_and_the_key_that_differ_are_named() {
     for (change, expected) in changes {
         for node in [1, 3] {
             let mut cluster = Cluster::new(3);
+            cluster.view.leader_prevails = node != 1; // as beside an earlier release
             change(cluster.node(node));
             assert_eq!(cluster.result(), (2, 1));
             let [(wrong, text)] = &cluster.wrong[..] else { panic!("{:?}", cluster.wrong) };
             assert!(*wrong == node as u64 && text.ends_with(expected), "node {wrong}: {text}");
         }
+    }
+}
+
+#[test]
+fn leader_overrules_a_majority_that_can_load_its_snapshot() {
+    for (server, overruled) in [("redis 8.0.2", &[2, 3][..]), ("redis 8.8.0", &[2, 3]), ("redis 7.2.4", &[2])]
+    {
+        let mut cluster = Cluster::new(3);
+        cluster.view.members[2].server = server.parse().ok();
+        cluster.node(1).set(0, "z", text("w"));
+        assert_eq!((cluster.result(), &cluster.overruled[..]), ((1, 2), overruled));
+        let told = overruled.iter().map(|id| (*id, r#"key "z" of database 0 is missing"#.to_string()));
+        assert_eq!(cluster.wrong, Vec::from_iter(told));
     }
 }
 

@@ -46,8 +46,7 @@ mod tests;
 use bytes::Bytes;
 use dirty_keys::DirtyKeys;
 use redisraft_consensus::{Index, NodeId, Position, Term};
-use redisraft_model::dataset::rollback::{Key, KeyState, RollbackStatus};
-use redisraft_resp::encode_command;
+use redisraft_model::dataset::rollback::{Key, KeyState, RollbackStatus, restoring};
 
 /// The most bytes of effects that are rolled back by their keys, and the longest entry that is sifted meanwhile. Each is parsed
 /// in one stretch.
@@ -327,30 +326,9 @@ impl Partial {
         Ok(Some((leader, self.dirty_keys.to_ask())))
     }
 
-    /// The commands that give the dirty keys among `states` these states. Like entries, they begin and end in
-    /// database 0.
+    /// The commands that give the dirty keys among `states` these states.
     fn restore(&mut self, states: Vec<KeyState>) -> Bytes {
-        let (mut out, mut selected) = (Vec::new(), 0);
-        let mut select = |out: &mut Vec<u8>, database: u32| {
-            if std::mem::replace(&mut selected, database) != database {
-                encode_command(out, &[b"SELECT", database.to_string().as_bytes()]);
-            }
-        };
-        for KeyState { key: Key { database, name }, dump, expiry_ms } in states {
-            if !self.dirty_keys.settle((database, &name)) {
-                continue;
-            }
-            select(&mut out, database);
-            let expiry = expiry_ms.to_string();
-            match dump {
-                Some(dump) => encode_command(
-                    &mut out,
-                    &[b"RESTORE", &name, expiry.as_bytes(), &dump, b"REPLACE", b"ABSTTL"],
-                ),
-                None => encode_command(&mut out, &[b"DEL", &name]),
-            }
-        }
-        select(&mut out, 0);
-        out.into()
+        let was_dirty = |state: &KeyState| self.dirty_keys.settle((state.key.database, &state.key.name));
+        restoring(states.into_iter().filter(was_dirty)).into()
     }
 }
