@@ -15,6 +15,7 @@ use crate::key_set::KeySet;
 use crate::moment::Cut;
 use redisraft_model::effects::access::{self, Name};
 use redisraft_model::records::authors;
+use redisraft_model::records::carried;
 use redisraft_model::records::implicit_deletions::Cause;
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_resp::{Effect, effects};
@@ -155,7 +156,8 @@ impl Mistake {
         let (index, second) = (self.next, Timestamp::decode(payload).map(|it| (it.time_ms / 1000) as i64));
         self.has_clock = second.is_some() || self.has_clock && !payload.is_empty();
         self.clock = second.or(self.clock.filter(|_| self.has_clock));
-        let mut walk = effects(payload);
+        // The states that a leader logs for another version of the server are no writes of clients.
+        let mut walk = effects(if carried::gap(payload).is_some() { &[] } else { payload });
         while let Some(effect) = walk.step() {
             if index == self.start.index && effect.offset < self.start.bytes {
                 continue;
@@ -280,6 +282,13 @@ mod tests {
         ] {
             assert_eq!(taken_back(&read("", Until::Transaction, &["FLUSHALL", later])), expected, "{later}");
         }
+    }
+
+    #[test]
+    fn states_that_a_leader_carries_to_another_server_are_no_later_writes() {
+        let mut mistake = read("", Until::Transaction, &["DEL a"]);
+        mistake.take(&[carried::encode("", Vec::new()), entry("DEL a")].concat()).unwrap();
+        assert_eq!(taken_back(&mistake), "a");
     }
 
     #[test]

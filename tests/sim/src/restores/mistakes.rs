@@ -131,7 +131,9 @@ impl Simulation {
         for (index, (payload, _)) in (1..).zip(self.judge.entries.iter().flatten()) {
             let has_receipt = super::judge::has_command(payload, |words| receipt(words).is_some());
             let mut begun = None;
-            each_command(payload, |db, words| match (words[0], receipt(words)) {
+            let writes =
+                if redisraft_model::records::carried::gap(payload).is_some() { &[] } else { &payload[..] };
+            each_command(writes, |db, words| match (words[0], receipt(words)) {
                 (b"MULTI", _) => begun = has_receipt.then(|| model.clone()),
                 (b"EXEC" | b"PING", _) | (_, Some((_, false))) => {}
                 (_, Some((id, true))) => {

@@ -7,6 +7,7 @@
 use super::Entries;
 use super::checking::Check;
 use crate::frames::SliceFrame;
+use crate::replication::moves::OWN_PREFIX;
 use redisraft_consensus::{Index, NodeId};
 use redisraft_model::bridge::{Epoch, ToMain};
 use redisraft_model::dataset::rollback::{Key, KeyState, MAX_ASKED_KEYS, MAX_STATE_BYTES, Unread};
@@ -21,14 +22,13 @@ use std::ops::Bound;
 /// The most keys that are remembered, and the bytes of their names.
 const MAX_KEYS: usize = 500_000;
 const MAX_NAME_BYTES: usize = 32 << 20;
-/// More keys than these are compared, so many at a time.
+/// More keys than these are compared, and so many at a time.
 pub(super) const FEW_KEYS: usize = 200;
+const CHECKED_KEYS: usize = 1000;
 /// The most bytes of entries that one turn reads.
 const TURN_BYTES: usize = 1 << 20;
 /// No further states are read after clients have waited this long for them.
 const SEALED_US: u64 = 250_000;
-/// Only `SET` writes the map of slots, and the main thread acts on nothing else.
-const MAP_OF_SLOTS: &[u8] = b"__raft_slots__";
 
 pub(super) type Name = (u32, Vec<u8>);
 
@@ -147,12 +147,16 @@ impl Carrying {
 
     fn add(&mut self, name: Name, index: Index) {
         self.is_owed = true;
+        // A write to one of the module's own keys has a meaning, such as the end of a restore, and must not be repeated.
+        if name.1.starts_with(OWN_PREFIX) {
+            return;
+        }
         let bytes = name.1.len();
         if let Some(written) = self.keys.get_mut(&name) {
             *written = index;
         } else if self.keys.len() >= MAX_KEYS || self.name_bytes + bytes > MAX_NAME_BYTES {
             self.lose("keys were written faster than they could be compared".into());
-        } else if name.1 != MAP_OF_SLOTS {
+        } else {
             self.name_bytes += bytes;
             self.keys.insert(name, index);
         }
@@ -182,7 +186,8 @@ impl Carrying {
             let later = self.keys.range((Bound::Excluded(&self.checked), Bound::Unbounded));
             let mut names = later.chain(self.keys.range(..=&self.checked)).map(|(name, _)| name).peekable();
             let database = names.peek().expect("there are keys").0;
-            let names: Vec<_> = names.take_while(|name| name.0 == database).take(FEW_KEYS).cloned().collect();
+            let names: Vec<_> =
+                names.take_while(|name| name.0 == database).take(CHECKED_KEYS).cloned().collect();
             self.checked = names.last().expect("the first one").clone();
             self.check =
                 Some(Check::new(database, names.into_iter().map(|it| it.1).collect(), self.read, start_us));

@@ -224,7 +224,7 @@ fn only_keys_that_were_seen_to_be_equal_are_not_carried() {
 #[test]
 fn entry_names_what_could_not_be_carried() {
     let mut pair = Pair::new();
-    ["a", "long", "z"].into_iter().for_each(|key| pair.write(key, [Some("1"); 2]));
+    ["a", "long", "z", "__raft_restore__"].into_iter().for_each(|key| pair.write(key, [Some("1"); 2]));
     assert_eq!(pair.hand_over(), ("it is long".into(), vec!["z".into(), "a".into()]));
     pair.log.0.push((1, entry("NOVEL a")));
     assert_eq!(pair.hand_over().0, "it does not know the keys of NOVEL");
