@@ -73,7 +73,23 @@ wrap() {
     mv "$home/redis-server.new" "$home/redis-server"
 }
 
+# add_checker NAME: the server under the name with which it checks a dump. A wrapper does not pass its own name on.
+add_checker() {
+    local home="$servers/$1" words
+    [ ! -e "$home/checker/redis-check-rdb" ] || return 0
+    mkdir -p "$home/checker"
+    eval "words=($(sed -n 's/^exec \(.*\) "$@".*/\1/p' "$home/redis-server"))"
+    if [ "${#words[@]}" -eq 1 ]; then
+        ln -s "${words[0]}" "$home/checker/redis-check-rdb"
+    else
+        sed -e 's/--argv0 [a-z-]*/--argv0 redis-check-rdb/' -e 's/ -cpu / -0 redis-check-rdb&/' -e 's/"$@".*/"$@"/' \
+            "$home/redis-server" >"$home/checker/redis-check-rdb"
+        chmod +x "$home/checker/redis-check-rdb"
+    fi
+}
+
 tell() {
+    add_checker "$1"
     echo "${servers#"$PWD/"}/$1/redis-server: $("$servers/$1/redis-server" --version | cut -d ' ' -f 1-3)"
 }
 

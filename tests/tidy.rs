@@ -30,7 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("introspection", &["net", "model", "replicas", "frontend"]),
     ("admin", &["net", "model", "frontend", "introspection"]),
     ("groups", &["net", "model", "frontend", "introspection", "admin"]),
-    ("restore", &["net", "model", "backup", "frontend", "config"]),
+    ("restore", &["net", "model", "backup", "machine", "frontend", "config"]),
 ];
 
 /// The folders of `crates/frontend/src/` that know nothing of clients. Each may name only those before it.

@@ -12,6 +12,7 @@ use redisraft_storage::log::scan::Record;
 use redisraft_storage::log::{Entry, Kind, Log, ReadRecord};
 use serde::Serialize;
 
+use crate::checker;
 use crate::cli::{BackupsArguments, ReportFormat};
 use crate::failure::{CLEAN, DAMAGE, Failure};
 use crate::object::SCHEMA;
@@ -155,6 +156,8 @@ struct FolderReport {
     /// Entries that no backup precedes. They are no damage, as the retention removes a backup before its entries.
     entries_without_backup: Option<[u64; 2]>,
     damage: Vec<String>,
+    /// The dumps about which the server's loader could say nothing.
+    unverified: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -192,13 +195,18 @@ pub fn run(arguments: &BackupsArguments, output: &mut Output) -> Result<u8, Fail
         return Err(Failure::Usage(format!("{} has no backups{advice}", arguments.directory.display())));
     }
     let is_damaged = folders.iter().any(|folder| !folder.damage.is_empty());
+    let is_unverified = folders.iter().any(|folder| !folder.unverified.is_empty());
     if arguments.format == ReportFormat::Json {
         serde_json::to_writer(&mut *output.writer, &Report { schema: SCHEMA, folders })?;
         writeln!(output)?;
     } else {
         folders.iter().try_for_each(|folder| print(folder, arguments.verify, output))?;
     }
-    Ok(if is_damaged { DAMAGE } else { CLEAN })
+    match (is_damaged, is_unverified) {
+        (true, _) => Ok(DAMAGE),
+        (false, true) => Err(Failure::Usage(format!("not all dumps are verified: {}", checker::ADVICE))),
+        (false, false) => Ok(CLEAN),
+    }
 }
 
 fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport, BackupError> {
@@ -221,10 +229,11 @@ fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport,
         group: point.part_of(&folder.cluster_id).map(|own| own.group.clone()).unwrap_or_default(),
         groups: point.parts.iter().map(part).collect(),
     };
-    let mut damage = damage(folder);
+    let (mut damage, mut unverified) = (damage(folder), Vec::new());
     if arguments.verify {
-        for error in folder.verify_all() {
+        for error in folder.load_all(&checker::find(arguments.checker.as_deref())) {
             match error {
+                BackupError::Unverified { .. } => unverified.push(error.to_string()),
                 BackupError::Damaged { .. } | BackupError::Diverged { .. } => damage.push(error.to_string()),
                 _ => return Err(error),
             }
@@ -240,6 +249,7 @@ fn report(folder: &Folder, arguments: &BackupsArguments) -> Result<FolderReport,
         last_known: folder.last_known(),
         entries_without_backup: folder.entries_without_backup().map(|run| [*run.start(), *run.end()]),
         damage,
+        unverified,
     })
 }
 
@@ -262,7 +272,11 @@ fn print(folder: &FolderReport, is_verified: bool, output: &mut Output) -> std::
         )?;
     }
     folder.damage.iter().try_for_each(|line| output.styled(text::BAD, &format!("damage   {line}\n")))?;
-    match is_verified && folder.damage.is_empty() {
+    folder
+        .unverified
+        .iter()
+        .try_for_each(|line| output.styled(text::WARNING, &format!("unread   {line}\n")))?;
+    match is_verified && folder.damage.is_empty() && folder.unverified.is_empty() {
         true => output.styled(text::GOOD, "verified\n"),
         false => Ok(()),
     }

@@ -149,9 +149,13 @@ pub struct VerifyArguments {
     /// Also check the contents of the entries
     ///
     /// Every entry must be whole commands, with MULTI and EXEC in pairs, ending in database 0; memberships must
-    /// decode; the index file of a segment that is complete must agree with it.
+    /// decode; the index file of a segment that is complete must agree with it. The server's loader must read
+    /// the snapshot.
     #[arg(long)]
     pub deep: bool,
+    /// The redis-check-rdb of the nodes' server; by default that or valkey-check-rdb from the PATH
+    #[arg(long, value_name = "PROGRAM", requires = "deep")]
+    pub checker: Option<PathBuf>,
     /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,
@@ -365,9 +369,12 @@ Examples:
 #[derive(Args)]
 #[command(after_long_help = BACKUPS_EXAMPLES)]
 pub struct BackupsArguments {
-    /// Read every dump and every entry, and check their checksums
+    /// Read every dump and every entry, check their checksums, and have the server's loader read each dump
     #[arg(long)]
     pub verify: bool,
+    /// The redis-check-rdb of the nodes' server; by default that or valkey-check-rdb from the PATH
+    #[arg(long, value_name = "PROGRAM", requires = "verify")]
+    pub checker: Option<PathBuf>,
     /// Output format: text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
     pub format: ReportFormat,

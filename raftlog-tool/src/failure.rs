@@ -61,7 +61,9 @@ impl Failure {
                 | BackupError::Diverged { .. },
             ) => DAMAGE,
             Failure::Backup(BackupError::NewerFormat { .. }) => NEWER,
-            Failure::Backup(BackupError::NotCovered { .. } | BackupError::Ambiguous(_)) => USAGE,
+            Failure::Backup(
+                BackupError::NotCovered { .. } | BackupError::Ambiguous(_) | BackupError::Unverified { .. },
+            ) => USAGE,
             Failure::Snapshot(error) if matches!(**error, SnapshotError::Io { .. }) => INPUT_OUTPUT,
             Failure::Snapshot(_) => DAMAGE,
             // The reader has closed the pipe, as `| head` does. That is not a failure.

@@ -4,6 +4,7 @@
 
 mod backups;
 mod base;
+mod checker;
 mod cli;
 mod deep;
 mod diff;

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use redisraft_model::cluster::members::Members;
-use redisraft_storage::log::disk::SystemDisk;
+use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
 use redisraft_storage::log::meta::Meta;
-use redisraft_storage::snapshot::{About, Depth, SnapshotError, survey};
+use redisraft_storage::snapshot::{About, Depth, Loader, NotLoaded, SnapshotError, survey};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::checker;
 use crate::failure::Failure;
 use crate::text::size;
 
@@ -19,6 +20,8 @@ pub struct Snapshots {
     pub newest: Option<About>,
     /// The errors of the other snapshots.
     pub damaged: Vec<SnapshotError>,
+    /// Why the server's loader has not read the newest snapshot, if it has not refused it either.
+    pub unread: Option<String>,
 }
 
 /// How a log and the newest snapshot fit together.
@@ -64,6 +67,19 @@ impl Snapshots {
             }
         }
         Ok(snapshots)
+    }
+
+    /// Has `loader` read the newest snapshot.
+    pub fn load(&mut self, directory: &Path, loader: &dyn Loader) {
+        let Some(path) = self.newest.as_ref().map(|about| directory.join(about.file_name())) else { return };
+        // A running node may have replaced the file meanwhile.
+        let file = SystemDisk.open(&path, Mode::Read).map_err(|error| error.to_string());
+        match file.map(|file| loader.read(&file, &path, &mut || ())) {
+            Ok(Ok(())) => {}
+            Ok(Err(error @ SnapshotError::NotLoaded(NotLoaded::Refused(_)))) => self.damaged.push(error),
+            Ok(Err(error)) => self.unread = Some(format!("{error}; {}", checker::ADVICE)),
+            Err(reason) => self.unread = Some(reason),
+        }
     }
 
     /// The index of the newest snapshot, or 0 without one.

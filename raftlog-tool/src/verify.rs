@@ -9,6 +9,7 @@ use redisraft_storage::log::{CorruptEntry, LogError, Lost, Reader, ScanEnd, Torn
 use redisraft_storage::snapshot::Depth;
 use serde_json::{Value, json};
 
+use crate::checker;
 use crate::cli::{ReportFormat, VerifyArguments};
 use crate::deep::Findings;
 use crate::failure::{CLEAN, DAMAGE, Failure, exit_code_of};
@@ -48,7 +49,10 @@ pub fn run(arguments: &VerifyArguments, output: &mut Output) -> Result<u8, Failu
                 true => Depth::Checksum,
                 false => next_depth(&arguments.directory, reader.meta())?,
             };
-            let (snapshots, reader) = snapshots_beside(reader, &arguments.directory, depth)?;
+            let (mut snapshots, reader) = snapshots_beside(reader, &arguments.directory, depth)?;
+            if arguments.deep {
+                snapshots.load(&arguments.directory, &checker::find(arguments.checker.as_deref()));
+            }
             let last = end.sequence.last_index();
             let meeting = snapshots.meet(&arguments.directory, reader.meta().base_index, last);
             let report =
@@ -201,6 +205,10 @@ impl Report<'_> {
         if let Some(line) = self.snapshots.line() {
             writeln!(output, "snapshot: {line}")?;
         }
+        if let Some(reason) = &self.snapshots.unread {
+            output.styled(text::WARNING, "note")?;
+            writeln!(output, ": only the checksum of the snapshot is checked: {reason}")?;
+        }
         if self.meeting == Meeting::Ahead && self.writer.is_none() {
             writeln!(output, "note: the log ends before the snapshot: the next start begins it anew there")?;
         }
@@ -279,6 +287,7 @@ impl Report<'_> {
             "snapshot": self.snapshots.json(),
             "snapshot_meets_log": !matches!(self.meeting, Meeting::Gap(_)),
             "snapshots_damaged": self.snapshots.damaged_json(),
+            "snapshot_unread": self.snapshots.unread,
             "holes": self.end.lost.iter().map(hole_json).collect::<Vec<_>>(),
             "rewrites": self.end.rewrites.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "in_use_by": self.writer,

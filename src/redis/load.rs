@@ -36,6 +36,7 @@ use redisraft_groups::workers::GroupWorkers;
 use redisraft_introspection::info::Field;
 use redisraft_introspection::sentinel::port::SentinelPort;
 use redisraft_machine::addresses::{self, Binds};
+use redisraft_machine::checker::Checker;
 use redisraft_machine::disks;
 use redisraft_machine::lookout::Lookout;
 use redisraft_model::bridge::{Bridge, ToMain};
@@ -116,6 +117,9 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
         false => {}
     }
     let found = if settings.gateway { None } else { find_log(&setup, &links)? };
+    if let Some(found) = &found {
+        found.remove_half_loaded(Path::new(&ctx.config_get("dbfilename")?))?;
+    }
     server_settings::drop_master(ctx, found.is_some())?;
     commands::register(ctx)?;
     let table = command_table::read(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
@@ -144,6 +148,7 @@ fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, St
         settings: settings.clone(),
         log_directory: directory,
         disk,
+        loader: Arc::new(Checker::of_this_server(symbols::code_address(), info::release(ctx))?),
         addresses,
         server: binds.server(port)?,
         server_release: info::release(ctx),
@@ -369,7 +374,8 @@ fn start_helpers(
     };
     replication_port.start(replica_listeners)?;
     let (disk, log_directory) = (setup.disk.clone(), setup.log_directory.clone());
-    LocalNode { bridge: bridge.clone(), disk, log_directory }.start_backups(directory.into())?;
+    LocalNode { bridge: bridge.clone(), disk, log_directory, loader: setup.loader.clone() }
+        .start_backups(directory.into())?;
     let (outlet, secret) = (output::outlet(), setup.capture_secret.clone());
     let entrances = self_test::entrances(ctx, &Binds::of(&ctx.config_get("bind")?))?;
     let output_limit = output_limit::of_normal_clients(&ctx.config_get(output_limit::SETTING)?);

@@ -144,7 +144,7 @@ fn count_lines(server: &Server, text: &str) -> usize {
 fn a_snapshot_in_an_unknown_format_is_tried_at_growing_intervals() {
     let _serial = serial(LIMIT);
     let [newer, older] = ["redis-8.0", "redis-7.2"].map(fetched_server);
-    let leader = first(Some(newer), "");
+    let leader = first(Some(newer.clone()), "");
     let mut connection = leader.connect();
     // The first entries are purged when there are enough of them.
     wait_for("a log that begins behind a snapshot", PATIENCE, || {
@@ -153,18 +153,28 @@ fn a_snapshot_in_an_unknown_format_is_tried_at_growing_intervals() {
         let number = |name: &str| field(&leader, name).parse::<u64>().expect("a number");
         compacted && number("raft_log_entries") < number("raft_current_index")
     });
-    let node = started(Some(older), "");
+    let node = started(Some(older.clone()), "");
     let refused = join(&node, &leader, "");
     assert!(refused.is_error("ERR ") && refused.text().contains("format 12"), "{refused}");
     assert_eq!(field(&leader, "raft_num_nodes"), "1");
 
     assert!(join(&node, &leader, " FORCE").is_ok());
-    wait_for("a fourth attempt", PATIENCE, || field(&node, "raft_trouble").contains("in 4 attempts"));
     let (_, told) = wait_troubled(&node, &leader);
     assert!(told.contains("REDIS0012"), "{told}");
+    assert_eq!(field(&node, "raft_snapshots_received"), "0", "it keeps no snapshot that it cannot load");
+    remove(&node, &leader);
+
+    // A newer server stores the snapshot, and the older one finds it at the next start.
+    let mut node = started(Some(newer), "");
+    assert!(join(&node, &leader, "").is_ok());
+    wait_voting(&node);
+    node.kill();
+    node.upgrade(Some(older), None);
+    node.restart();
+    wait_for("a fourth attempt", PATIENCE, || field(&node, "raft_trouble").contains("in 4 attempts"));
+    assert!(field(&node, "raft_trouble").contains("REDIS0012"));
     let attempts = count_lines(&node, "Can't handle RDB format version");
     assert!((4..10).contains(&attempts), "{attempts} attempts, and not ten a second");
-    remove(&node, &leader);
 }
 
 /// With its second voter dead and the third alone, the cluster would stop if the replacement had a vote.

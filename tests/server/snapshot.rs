@@ -2,6 +2,7 @@
 //! survive them.
 
 pub mod growth;
+mod unloadable;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -40,7 +40,8 @@ fn start_sets_aside_an_unneeded_damaged_snapshot_and_the_next_snapshot_deletes_i
             crate::support::crash_image(older.path(), directory);
         }
         let damaged = std::fs::read(directory.join(name)).expect("read");
-        let (mut store, _) = beside(Arc::new(SystemDisk), directory, &mut harness.log).expect("a start");
+        let (mut store, _) =
+            beside(Arc::new(SystemDisk), directory, &mut harness.log, None).expect("a start");
         // `raftlog-tool verify` runs the same survey.
         let found = survey(&SystemDisk, directory, CLUSTER, Depth::Checksum).expect("a survey");
         let found: Vec<About> = found.into_iter().map(|pair| pair.expect("no damage")).collect();
@@ -59,8 +60,8 @@ fn both_files_of_a_damaged_snapshot_are_set_aside_whichever_call_fails() {
         let mut harness = whole_log_and_damaged_snapshot(directory, "snapshot-9-3.about");
         let fail = move |call| if call == n { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
         let disk = HookedDisk::new(Box::new(move |call, _| fail(call)));
-        drop(beside(disk.clone(), directory, &mut harness.log));
-        beside(Arc::new(SystemDisk), directory, &mut harness.log).expect("a second start");
+        drop(beside(disk.clone(), directory, &mut harness.log, None));
+        beside(Arc::new(SystemDisk), directory, &mut harness.log, None).expect("a second start");
         assert_eq!(snapshot_files(directory), SET_ASIDE, "call {n}");
         if disk.calls() < n {
             return;
@@ -75,7 +76,7 @@ fn start_leaves_a_snapshot_of_another_cluster_in_its_place() {
     let mut harness = Harness::create(directory);
     let (mut foreign, _) = Store::open(Arc::new(SystemDisk), directory, &"f".repeat(32)).expect("open");
     keep_from(&mut foreign, directory, 9).expect("keep");
-    let (store, _) = beside(Arc::new(SystemDisk), directory, &mut harness.log).expect("a start");
+    let (store, _) = beside(Arc::new(SystemDisk), directory, &mut harness.log, None).expect("a start");
     assert_eq!(store.newest(), None);
     assert_eq!(snapshot_files(directory), ["snapshot-9-3.about", "snapshot-9-3.rdb"]);
 }

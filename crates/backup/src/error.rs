@@ -2,7 +2,7 @@
 
 use crate::clock::Span;
 use crate::gaps::Gap;
-use redisraft_storage::snapshot::SnapshotError;
+use redisraft_storage::snapshot::{NotLoaded, SnapshotError};
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,9 @@ pub enum BackupError {
     Damaged { file: PathBuf, offset: u64, reason: String },
     #[error("{} was written in a newer format; use the newer program", .file.display())]
     NewerFormat { file: PathBuf },
+    /// The dump may be sound, and another server may load it.
+    #[error("{} is not verified: {source}", .file.display())]
+    Unverified { file: PathBuf, source: NotLoaded },
     #[error("the backups in {} do not cover {wanted}; they cover {}{}", .directory.display(), covered(.times, .entries), listed(.gaps))]
     NotCovered {
         directory: PathBuf,
@@ -78,6 +81,9 @@ impl BackupError {
             SnapshotError::Dump { offset, expected, found, .. }
             | SnapshotError::Damaged { offset, expected, found, .. } => {
                 BackupError::damaged(file, offset, format!("expected {expected}, found {found}"))
+            }
+            SnapshotError::NotLoaded(source @ (NotLoaded::Format(_) | NotLoaded::Unchecked(_))) => {
+                BackupError::Unverified { file: file.into(), source }
             }
             other => BackupError::damaged(file, 0, other.to_string()),
         }

@@ -8,7 +8,7 @@ use crate::names::{DAMAGED, EndNote, Name, RetentionNote, cluster_of};
 use crate::points::read_note;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};
 use redisraft_storage::log::disk::{Disk, FileHandle, Mode};
-use redisraft_storage::snapshot::Label;
+use redisraft_storage::snapshot::{Label, Loader};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -231,6 +231,7 @@ impl Folder {
     pub(super) fn note_damage(&mut self, path: &Path, error: BackupError) -> Result<(), BackupError> {
         match error {
             BackupError::Damaged { .. } => {}
+            BackupError::Unverified { .. } => return Err(error),
             BackupError::Io { .. } if !error.is_missing() => return Err(error),
             _ => return self.set_aside(path.into(), error),
         }
@@ -265,7 +266,17 @@ impl Folder {
 
     /// Reads every file that is not known to be damaged, and returns what is wrong.
     pub fn verify_all(&self) -> Vec<BackupError> {
-        let dumps = self.backups.iter().filter_map(|backup| self.verify(backup, &mut || ()).err());
+        self.errors(|_| Ok(()))
+    }
+
+    /// The same as [`Folder::verify_all`], and `loader` reads each dump whose checksum is right.
+    pub fn load_all(&self, loader: &dyn Loader) -> Vec<BackupError> {
+        self.errors(|backup| self.load(backup, loader, &mut || ()))
+    }
+
+    fn errors(&self, load: impl Fn(&Backup) -> Result<(), BackupError>) -> Vec<BackupError> {
+        let dumps =
+            self.backups.iter().filter_map(|it| self.verify(it, &mut || ()).and_then(|_| load(it)).err());
         let logs = self.logs.iter().filter(|log| !self.noted.contains(&log.path));
         let errors = dumps.chain(logs.filter_map(|log| log.verify(&*self.disk, &mut || ()).err()));
         // A running node may have removed the file meanwhile.
@@ -302,6 +313,17 @@ impl Folder {
             true => Ok(file),
             false => Err(BackupError::damaged(path, 0, format!("it is not the dump of entry {index}"))),
         }
+    }
+
+    /// Has `loader` read a backup. `between` is called after each piece.
+    pub(super) fn load(
+        &self,
+        backup: &Backup,
+        loader: &dyn Loader,
+        between: &mut dyn FnMut(),
+    ) -> Result<(), BackupError> {
+        let path = &backup.path;
+        loader.read(&open(&*self.disk, path)?, path, between).map_err(|it| BackupError::of_dump(path, it))
     }
 
     /// Each unbroken run of entries: its oldest backup, and how far it leads.

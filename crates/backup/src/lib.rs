@@ -13,7 +13,8 @@
 //! apart. Within a history a committed entry is the same on every node. Any node may therefore add files, without a
 //! lock, and files of entries may overlap.
 //!
-//! * K1 A dump gets its name only after it is durable, and was read back with the right checksum.
+//! * K1 A dump gets its name only after it is durable, and was read back with the right checksum. It is the copy of
+//!   a snapshot that the server's loader has read.
 //! * K2 So does a file of entries, which is closed by then and never changes. One that is cut serves up to the cut.
 //! * K3 A moment is rebuilt from one dump and an unbroken run of entries, all verified and of one history, or it is
 //!   refused.

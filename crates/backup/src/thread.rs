@@ -9,6 +9,7 @@ use redisraft_model::bridge::backups::{BackupRequest, Report, View};
 use redisraft_model::bridge::{Bridge, ToRuntime};
 use redisraft_storage::log::Entry;
 use redisraft_storage::log::disk::{Disk, SystemDisk};
+use redisraft_storage::snapshot::Loader;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -22,6 +23,7 @@ pub struct LocalNode {
     /// The disk of the log, which may be memory.
     pub disk: Arc<dyn Disk>,
     pub log_directory: PathBuf,
+    pub loader: Arc<dyn Loader>,
 }
 
 impl LocalNode {
@@ -70,6 +72,10 @@ impl Source for LocalNode {
 
     fn take_suspect_files(&self) -> Vec<PathBuf> {
         self.bridge.suspect_backups.take()
+    }
+
+    fn loader(&self) -> Arc<dyn Loader> {
+        self.loader.clone()
     }
 
     fn now(&self) -> Duration {

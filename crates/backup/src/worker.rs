@@ -24,6 +24,7 @@ use redisraft_model::bridge::backups::{Place, Report, View};
 use redisraft_model::status::backups::{Listed, Listing};
 use redisraft_model::time::stopwatch::Stopwatch;
 use redisraft_storage::log::Entry;
+use redisraft_storage::snapshot::Loader;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -52,6 +53,7 @@ pub trait Source {
     fn open(&self, path: &Path, mount: &mut Option<Mount>) -> Result<Rc<dyn Directory>, BackupError>;
     /// The files that restores have reported as suspect since the last call.
     fn take_suspect_files(&self) -> Vec<PathBuf>;
+    fn loader(&self) -> Arc<dyn Loader>;
     /// Monotonic.
     fn now(&self) -> Duration;
     fn wall_clock(&self) -> Second;
@@ -136,7 +138,8 @@ impl<S: Source> BackupWorker<S> {
             let path = self.home.join(directory);
             self.state.directory = None;
             let directory = self.source.open(&path, &mut self.mount)?;
-            self.writer = Some(Writer::open(directory.disk(), &path, cluster_id, *history, *node)?);
+            let writer = Writer::open(directory.disk(), &path, cluster_id, *history, *node)?;
+            self.writer.insert(writer).loader = Some(self.source.loader());
             self.state.directory = Some(directory);
         }
         Ok(())

@@ -11,7 +11,7 @@ use redisraft_model::bridge::replicas::Base;
 use redisraft_model::shared_config;
 use redisraft_storage::log::Entry;
 use redisraft_storage::log::disk::{Disk, FileHandle, Mode, parent_of};
-use redisraft_storage::snapshot::{Id, Label, Removal, STEP_PAUSE, config_field, copy_with_config};
+use redisraft_storage::snapshot::{Id, Label, Loader, Removal, STEP_PAUSE, config_field, copy_with_config};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -165,6 +165,9 @@ pub struct Writer {
     pub(super) unwritten: u64,
     /// The backup that was last verified, so that a failing removal does not read it in each round.
     verified: Option<PathBuf>,
+    /// Reads a backup before older ones are removed. The node has had the snapshots of this process read already, but
+    /// the folder may hold backups of a release that has not.
+    pub(super) loader: Option<Arc<dyn Loader>>,
 }
 
 impl Writer {
@@ -189,6 +192,7 @@ impl Writer {
             log: None,
             unwritten: 0,
             verified: None,
+            loader: None,
         })
     }
 
@@ -275,7 +279,11 @@ impl Writer {
     /// Verifies a backup in whose favour others are to go. Returns `false` if it is damaged, which is noted.
     pub(super) fn verify_survivor(&mut self, backup: &Backup, between: Between) -> Result<bool, BackupError> {
         if self.verified.as_ref() != Some(&backup.path) {
-            if let Err(error) = self.folder.clone().verify(backup, &mut || between(self)) {
+            let (folder, loader, between) = (self.folder.clone(), self.loader.clone(), &mut || between(self));
+            let verified = folder.verify(backup, between);
+            if let Err(error) =
+                verified.and_then(|_| loader.map_or(Ok(()), |it| folder.load(backup, &*it, between)))
+            {
                 return self.folder.note_damage(&backup.path, error).map(|()| false);
             }
             self.verified = Some(backup.path.clone());

@@ -121,6 +121,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The witness gets no snapshot, so its log grows. Check its disk and link, and the log of the leader.
+      - alert: RaftDumpDoesNotLoad
+        expr: >-
+          redis_cluster_raft_unloadable_dump == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The server cannot load a dump, so no snapshot or backup is made, and the disk fills. RAFT.STATUS names the key.
       - alert: RaftLogDamaged
         expr: >-
           redis_cluster_raft_corrupt_entries > 0

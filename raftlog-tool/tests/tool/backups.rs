@@ -17,7 +17,11 @@ fn fill(directory: &Path, cluster_id: &str) -> PathBuf {
 }
 
 fn fill_with(directory: &Path, cluster_id: &str, last_write: &str) -> PathBuf {
-    let (path, bytes) = (directory.join("snapshot"), b"REDIS0009\xff\0\0\0\0\0\0\0\0");
+    fill_with_dump(directory, cluster_id, last_write, b"REDIS0009\xff\0\0\0\0\0\0\0\0")
+}
+
+fn fill_with_dump(directory: &Path, cluster_id: &str, last_write: &str, bytes: &[u8]) -> PathBuf {
+    let path = directory.join("snapshot");
     std::fs::write(&path, bytes).expect("write");
     let id = Id { index: 10, term: 1, bytes: bytes.len() as u64, crc: crc32fast::hash(bytes) };
     let dump = Dump {
@@ -59,6 +63,29 @@ fn a_backup_directory_is_listed_searched_and_exported() {
     assert!(
         complaint(2, &["export", "--all", "--from", "11", directory]).contains("leave --base and --from out")
     );
+}
+
+#[test]
+fn backup_is_called_verified_only_if_the_servers_loader_has_read_it() {
+    let verify = |code: i32, dump: &[u8], checker: &str| {
+        let home = tempfile::tempdir().expect("tempdir");
+        fill_with_dump(home.path(), "one", "SET k v", &[dump, b"\xff\0\0\0\0\0\0\0\0"].concat());
+        let output =
+            tool(&["backups", "--verify", "--checker", checker, home.path().to_str().expect("text")]);
+        let report = String::from_utf8(output.stdout).expect("text");
+        assert_eq!(
+            (output.status.code(), report.ends_with("\nverified\n")),
+            (Some(code), code == 0),
+            "{report}"
+        );
+        report
+    };
+    verify(0, b"REDIS0009", "redis-check-rdb");
+    // A set of integers cannot be one byte long.
+    let report = verify(1, b"REDIS0009\xfe\x02\x0b\x03set\x01x", "redis-check-rdb");
+    assert!(report.contains("refuses key \"set\" of database 2"), "{report}");
+    assert!(verify(2, b"REDIS9999", "redis-check-rdb").contains("format REDIS9999"));
+    assert!(verify(2, b"REDIS0009", "/nowhere").contains("cannot start /nowhere"));
 }
 
 #[test]

@@ -257,7 +257,7 @@ impl Writer {
         let term = self.log.info(index).map_or(self.log.base().1, |info| info.term);
         let source = directory.join("server.rdb");
         let (body, end_without_checksum) =
-            (format!("REDIS0010 a dataset, of entry {index}"), b"\xff\0\0\0\0\0\0\0\0");
+            (format!("REDIS0010\0\x05entry\x0e{index:014}"), b"\xff\0\0\0\0\0\0\0\0");
         std::fs::write(&source, [body.as_bytes(), end_without_checksum].concat()).expect("write");
         let disk = std::sync::Arc::new(SystemDisk);
         let (mut store, _) = Store::open(disk, directory, &"c".repeat(32)).expect("open");

@@ -74,5 +74,16 @@ pub fn program(package: &str, name: &str) -> PathBuf {
 /// The search path for programs, led by the directories of [`program`].
 pub fn search_path() -> String {
     let profile = profile();
-    format!("{0}:{0}/tool/debug:{1}", profile.display(), std::env::var("PATH").unwrap_or_default())
+    let search = format!("{0}:{0}/tool/debug", profile.display());
+    [Some(search), checker_directory(), std::env::var("PATH").ok()]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(":")
+}
+
+/// The directory with the `redis-check-rdb` of the server under test, unless that is the installed one.
+fn checker_directory() -> Option<String> {
+    let directory = Path::new(&super::redis_server()).with_file_name("checker");
+    std::fs::canonicalize(directory).ok().map(|directory| directory.display().to_string())
 }

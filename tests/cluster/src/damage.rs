@@ -76,5 +76,9 @@ pub fn find_entry(log: &Path, marker: &[u8]) -> Option<u64> {
 /// Runs `raftlog-tool` with these arguments.
 pub fn raftlog_tool(arguments: &[&str]) -> Output {
     let tool = super::built::program("raftlog-tool", "raftlog-tool");
-    Command::new(tool).args(arguments).output().expect("the tool can be started")
+    Command::new(tool)
+        .args(arguments)
+        .env("PATH", super::built::search_path())
+        .output()
+        .expect("the tool can be started")
 }

@@ -15,6 +15,8 @@
 //! | `OTHER.STRAY key` | is flagged as a read, but appends a random number |
 //! | `OTHER.LIST key`, `JSON.GET key`, `TOPK.LIST key ..` | read the list as a text |
 //! | `TS.RANGE key from ..`, `TS.INFO key` | read it as samples, and nothing |
+//!
+//! A list with [`SPOILS_DUMP`] or [`SPOILS_LOAD`] makes a dump that has the right checksum and does not load.
 
 use super::{Context, Handler, Object, READ, Text, WRITE, bytes_of, find};
 use std::ffi::{CStr, c_int, c_longlong};
@@ -23,6 +25,16 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 type List = Vec<i64>;
+
+/// The value ends with [`UNKNOWN_STRING`], a string in an encoding that no loader knows.
+const SPOILS_DUMP: i64 = 666_001;
+const UNKNOWN_STRING: [u8; 2] = [5, 0xc9];
+/// The value is well formed, and this module crashes when it loads it.
+const SPOILS_LOAD: i64 = 666_002;
+
+unsafe extern "C" {
+    fn dlsym(library: Object, name: Text) -> Object;
+}
 
 /// The beginning of the commands of each type, and its name.
 const TYPES: [(&str, &CStr); 6] = [
@@ -181,13 +193,37 @@ struct Methods {
 
 extern "C" fn load(dump: Object, _version: c_int) -> Box<List> {
     let next = || unsafe { api!("LoadSigned", fn(Object) -> i64)(dump) };
-    Box::new((0..next()).map(|_| next()).collect())
+    let list: List = (0..next()).map(|_| next()).collect();
+    if list.contains(&SPOILS_LOAD) && is_loading_dump() {
+        std::process::abort();
+    }
+    Box::new(list)
+}
+
+/// A `RESTORE` also loads a value.
+fn is_loading_dump() -> bool {
+    const LOADING: c_int = 1 << 13;
+    unsafe { api!("GetContextFlags", fn(Object) -> c_int)(std::ptr::null_mut()) & LOADING != 0 }
 }
 
 extern "C" fn save(dump: Object, list: &List) {
     for number in [list.len() as i64].iter().chain(list) {
         unsafe { api!("SaveSigned", fn(Object, i64))(dump, *number) };
     }
+    if list.contains(&SPOILS_DUMP) && is_child() {
+        // The module API frames all that it writes, so the server's own function writes to the second field of `dump`.
+        unsafe {
+            let write: unsafe extern "C" fn(Object, u8) =
+                std::mem::transmute(dlsym(std::ptr::null_mut(), c"rdbSaveType".as_ptr()));
+            UNKNOWN_STRING.into_iter().for_each(|byte| write(*dump.cast::<Object>().add(1), byte));
+        }
+    }
+}
+
+/// A `DUMP` also saves a value.
+fn is_child() -> bool {
+    const IS_CHILD: c_int = 1 << 20;
+    unsafe { api!("GetContextFlags", fn(Object) -> c_int)(std::ptr::null_mut()) & IS_CHILD != 0 }
 }
 
 extern "C" fn free(list: Box<List>) {

@@ -363,6 +363,15 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
     (Feature::Gaps, &["member told of a gap"]),
     (Feature::Delimiters, &["answer delimited"]),
     (Feature::Zones, &["forwarded reads endorsed", "leader paired with a follower"]),
+    (
+        Feature::Dumps,
+        &[
+            "dump refused by the loader",
+            "leader died beside a dump that does not load",
+            "server crashed while it loaded its snapshot",
+            "started with a snapshot that does not load",
+        ],
+    ),
 ];
 
 /// What is too rare to be expected of a few hundred seeds.
@@ -392,6 +401,7 @@ pub const RARE: &[&str] = &[
     "restored from backups",
     "flush taken back by a swap",
     "restore taken back with later writes",
+    "snapshot of a peer refused by the loader",
     "stale segment put back",
 ];
 

@@ -65,6 +65,7 @@ features! {
     Mistakes, "mistakes", 600, "with restores: flushes, and restores that keep the writes after a mistake";
     Delimiters, "delimiters", 750, "leaders that delimit their answers, in place of senders that count them";
     Zones, "zones", 300, "members and gateways in three zones, and clients that read at followers";
+    Dumps, "dumps", 300, "servers that write dumps which they cannot load";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.

@@ -109,7 +109,8 @@ impl Simulation {
         }
         let now_us = self.queue.now_us();
         let created = machine.create_log(&self.plan, id, None).map_err(Into::into);
-        let created = created.and_then(|mut store| Ok((machine.create_snapshots(&mut store)?, store)));
+        let created =
+            created.and_then(|mut store| Ok((machine.create_snapshots(&self.plan, &mut store)?, store)));
         let (snapshots, store) = match created {
             Ok(created) => created,
             Err(error) => {

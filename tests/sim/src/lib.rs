@@ -68,6 +68,7 @@ pub mod crashing;
 pub mod cutting;
 pub mod digests;
 pub mod disk;
+pub mod dumps;
 pub mod durable;
 pub mod eviction;
 pub mod faults;

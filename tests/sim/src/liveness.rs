@@ -188,6 +188,9 @@ impl Simulation {
             let raft = node.raft();
             let is_member = leading.membership().nodes().any(|id| id == node.id());
             let applied = process.world.bridge.applied();
+            if let Some(report) = self.unloadable_at(host).filter(|_| is_member) {
+                return Some(format!("machine {host} reports: {report}"));
+            }
             if process.server.holds_a_batch() {
                 return Some(format!("the server of machine {host} holds a batch"));
             }

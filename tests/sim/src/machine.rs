@@ -2,6 +2,7 @@
 
 use crate::clock::Clock;
 use crate::disk::{Content, Crash, SimDisk, was_injected};
+use crate::dumps::SimLoader;
 use crate::features::Feature;
 use crate::network::Host;
 use crate::plan::Plan;
@@ -22,7 +23,7 @@ use redisraft_model::settings::Settings;
 use redisraft_net::{FIRST_VERSION, PROTOCOL_VERSION};
 use redisraft_node::{Fatal, runtime};
 use redisraft_storage::log::{Entry, HardState, Identity, Kind, LogError, Options, Recovery, WriteRequest};
-use redisraft_storage::snapshot::{About, SnapshotError};
+use redisraft_storage::snapshot::{About, Loader, SnapshotError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -245,11 +246,16 @@ impl Machine {
     }
 
     /// The snapshot store beside a log that was just made.
-    pub fn create_snapshots(&self, store: &mut Store) -> Result<Worker, Fatal> {
-        let disk = Arc::new(self.disk.clone());
-        let (snapshots, anew) = runtime::beside(disk, Path::new(DIRECTORY), store.log_mut())?;
+    pub fn create_snapshots(&self, plan: &Plan, store: &mut Store) -> Result<Worker, Fatal> {
+        let (disk, loader) = (Arc::new(self.disk.clone()), self.loader(plan, self.life));
+        let (snapshots, anew) = runtime::beside(disk, Path::new(DIRECTORY), store.log_mut(), loader)?;
         assert!(anew.is_none(), "a new log has no snapshot");
-        Ok(Worker::new(snapshots, self.disk.clone()))
+        Ok(Worker::new(snapshots, self.disk.clone(), plan))
+    }
+
+    fn loader(&self, plan: &Plan, life: u64) -> Option<Arc<dyn Loader>> {
+        let has_loader = plan.has(Feature::Dumps) && !self.settings.witness;
+        has_loader.then(|| Arc::new(SimLoader { host: self.host, life }) as _)
     }
 
     /// The wall clock by which keys expire.
@@ -294,8 +300,8 @@ impl Machine {
         if store.last_index() == 0 {
             return Ok(Opened::Unfinished(store));
         }
-        let disk = Arc::new(self.disk.clone());
-        let (snapshots, anew) = runtime::beside(disk, Path::new(DIRECTORY), store.log_mut())?;
+        let (disk, loader) = (Arc::new(self.disk.clone()), self.loader(plan, self.life + 1));
+        let (snapshots, anew) = runtime::beside(disk, Path::new(DIRECTORY), store.log_mut(), loader)?;
         if let Some(base) = anew {
             coverage::mark("interrupted installation finished");
             if let Some(promise) = &mut self.promise {
@@ -305,7 +311,7 @@ impl Machine {
             redisraft_storage::log::replace(&disk, Path::new(DIRECTORY), base, options.segment_bytes)?;
             (store, _) = Store::open(&disk, options)?;
         }
-        Ok(Opened::Log(store, Box::new(Worker::new(snapshots, self.disk.clone()))))
+        Ok(Opened::Log(store, Box::new(Worker::new(snapshots, self.disk.clone(), plan))))
     }
 
     /// Starts the node of a disk that has promised nothing. Returns its id, or `None` if the disk holds no whole node.

@@ -151,6 +151,11 @@ impl Process {
         };
         (self.durable_told, self.judged) = (0, 0);
         let mut node = Node::new(start, &mut self.world);
+        let past_loads = self.world.snapshots.as_ref().map(Worker::past_loads).unwrap_or_default();
+        if past_loads.failure.is_some() {
+            coverage::mark("started with a snapshot that does not load");
+        }
+        node.resume_loads(&self.world, past_loads);
         if let Some(server) = self.world.former_server.take().filter(|_| self.life > 1) {
             versions::resume(&mut node, &mut self.world, FormerRun { server, dump: None })?;
         }

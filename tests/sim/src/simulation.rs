@@ -243,6 +243,7 @@ pub struct Simulation {
     /// That machine has led since, and so may overrule the others.
     pub is_leader_planted: bool,
     pub planting: Random,
+    pub flaws: crate::dumps::Flaws,
     /// Clients ask for nothing new.
     pub quiet: bool,
     /// Bundles that still have to be read at the end.
@@ -295,6 +296,7 @@ impl Simulation {
             planted_at: None,
             is_leader_planted: false,
             planting: Random::new(seed, crate::digests::PLANTING),
+            flaws: crate::dumps::Flaws::new(seed),
             administrators: Default::default(),
             quiet: false,
             to_audit: Vec::new(),
@@ -768,6 +770,9 @@ impl Simulation {
         }
         process.server.may_be_poisoned = may_be_poisoned;
         let outcome = process.main_turn(local_us, wall_ms, &mut self.random);
+        if let Some(flaw) = process.server.saver.loaded_flaw.take().filter(|flaw| flaw.crashes(host)) {
+            return self.die_of_flaw(host, flaw);
+        }
         if let Some(poisoned) = outcome.poisoned {
             outcome.deliveries.into_iter().take(poisoned.deliveries).for_each(|it| self.deliver(host, it));
             return self.die_of_poison(host, poisoned.connection, poisoned.value, poisoned.poison_command);

@@ -3,12 +3,14 @@
 
 use crate::coverage;
 use crate::disk::{SimDisk, was_injected};
+use crate::features::Feature;
 use crate::network::Host;
+use crate::plan::Plan;
 use crate::redis::dump::Child;
 use crate::simulation::{Event, Simulation};
 use redisraft_consensus::NodeId;
 use redisraft_storage::log::disk::{Disk, Mode};
-use redisraft_storage::snapshot::{About, Done, Id, Job, SnapshotError, Store};
+use redisraft_storage::snapshot::{About, Done, Id, Job, PastLoads, SnapshotError, Store};
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
@@ -25,6 +27,8 @@ pub struct Worker {
     done: VecDeque<Done>,
     /// The newest snapshot that the raft thread may rely on.
     durable: Option<About>,
+    /// Loads are recorded only with the feature `dumps`, so that other seeds keep their histories.
+    records_loads: bool,
 }
 
 fn name_of(job: &Job) -> &'static str {
@@ -33,6 +37,8 @@ fn name_of(job: &Job) -> &'static str {
         Job::Part { .. } => "crashed while a part was written",
         Job::Discard { .. }
         | Job::Proven
+        | Job::BeginLoad
+        | Job::EndLoad
         | Job::Read { .. }
         | Job::Check { .. }
         | Job::Receive { .. }
@@ -41,13 +47,42 @@ fn name_of(job: &Job) -> &'static str {
 }
 
 impl Worker {
-    pub fn new(store: Store, disk: SimDisk) -> Worker {
-        let durable = store.newest().cloned();
-        Worker { store, disk, jobs: VecDeque::new(), busy: None, done: VecDeque::new(), durable }
+    pub fn new(store: Store, disk: SimDisk, plan: &Plan) -> Worker {
+        let (durable, records_loads) = (store.newest().cloned(), plan.has(Feature::Dumps));
+        Worker {
+            store,
+            disk,
+            jobs: VecDeque::new(),
+            busy: None,
+            done: VecDeque::new(),
+            durable,
+            records_loads,
+        }
     }
 
     pub fn submit(&mut self, job: Job) {
-        self.jobs.push_back(job);
+        if self.records_loads || !matches!(job, Job::BeginLoad | Job::EndLoad) {
+            self.jobs.push_back(job);
+        }
+    }
+
+    pub fn past_loads(&self) -> PastLoads {
+        self.store.past_loads().clone()
+    }
+
+    /// Whether the loader has refused the dump of the job at work.
+    fn is_refusing(&self) -> bool {
+        let mark = match &self.busy {
+            Some((_, Some(Done::Kept { result: Err(SnapshotError::NotLoaded(_)) }))) => {
+                "dump refused by the loader"
+            }
+            Some((_, Some(Done::Parted { result: Err(SnapshotError::NotLoaded(_)), .. }))) => {
+                "snapshot of a peer refused by the loader"
+            }
+            _ => return false,
+        };
+        coverage::mark(mark);
+        true
     }
 
     /// Whether a dump has yet to be removed. The simulated store removes the file at the start of the job, so the
@@ -169,25 +204,31 @@ impl Simulation {
         // The store ends with the node; another one may have joined since.
         let same = process.node.as_ref().is_some_and(|now| now.id() == node);
         let Some(worker) = process.world.snapshots.as_mut().filter(|_| same) else { return };
-        let received = worker.receives();
+        let (received, is_refused) = (worker.receives(), worker.is_refusing());
         let newest = worker.finish(may_be_damaged);
         process.world.wake_raft.set();
         if let Some(about) = newest {
             let machine = &self.machines[host];
             let path = Path::new(crate::store::DIRECTORY).join(about.file_name());
-            self.judge.snapshot(&about, &machine.disk.contents_of(&path), may_be_damaged);
+            let dump = machine.disk.contents_of(&path);
+            self.judge.snapshot(&about, &dump, may_be_damaged);
+            self.judge_flaw(host, &dump);
             self.note(about.id.index ^ u64::from(about.id.crc) << 32);
             if received {
                 self.crash_on_receipt(host);
             }
+        }
+        if is_refused || received && self.unloadable_at(host).is_some() {
+            self.endanger_leader();
         }
         self.start_snapshot_job(host);
         self.plan_turns(host);
     }
 
     /// A server has forked: its child takes its time, but not beyond the end of all faults.
-    pub fn forked(&mut self, host: Host, child: Child) {
+    pub fn forked(&mut self, host: Host, mut child: Child) {
         self.check_single_dump(host);
+        self.flaw_dump(host, &mut child);
         let life = self.machines[host].life;
         let left_us = self.plan.fault_us.saturating_sub(self.now_us());
         let dump_us = match self.healed {

@@ -214,6 +214,20 @@ fn no_backup_expires_in_favour_of_one_that_has_rotted() {
 }
 
 #[test]
+fn no_backup_expires_in_favour_of_one_that_the_loader_has_not_read() {
+    use redisraft_storage::snapshot::NotLoaded::{Refused, Unchecked};
+    for (verdict, is_damage) in [(Refused("key k".into()), true), (Unchecked("no memory".into()), false)] {
+        let stage = Stage::new();
+        *stage.verdict.borrow_mut() = Err(verdict);
+        let mut node = stage.start(1);
+        stage.pass(90, &mut [&mut node]);
+        assert_eq!(stage.backups()[0], 1);
+        assert_eq!(node.listing().unusable.is_empty(), !is_damage);
+        assert_eq!(node.failure().contains("no memory"), !is_damage, "{}", node.failure());
+    }
+}
+
+#[test]
 fn suspect_backup_that_is_damaged_is_unusable_until_it_is_replaced() {
     let stage = Stage::new();
     let mut node = stage.start(1);

@@ -6,6 +6,7 @@ use crate::directory::SystemDirectory;
 use redisraft_model::bridge::backups::{Place, Report, View};
 use redisraft_model::status::backups::Listing;
 use redisraft_storage::log::disk::Displaced;
+use redisraft_storage::snapshot::{Loader, NotLoaded, Reading};
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -26,6 +27,8 @@ pub struct Stage {
     pub word: Cell<&'static str>,
     /// The size of the disk, if it tells its free space.
     pub capacity: Cell<Option<u64>>,
+    /// What the loader of a node that is started now says.
+    pub verdict: RefCell<Result<(), NotLoaded>>,
 }
 
 /// One node, as its worker sees it.
@@ -75,12 +78,34 @@ impl Source for Rc<Played> {
         self.suspect_files.take()
     }
 
+    fn loader(&self) -> Arc<dyn Loader> {
+        Arc::new(Verdict(self.stage.verdict.borrow().clone()))
+    }
+
     fn now(&self) -> Duration {
         Duration::from_secs(self.stage.seconds.get() as u64) + self.stage.paused.get()
     }
 
     fn wall_clock(&self) -> Second {
         self.stage.time() + self.stage.clock_error.get()
+    }
+}
+
+/// A loader that says the same of each dump.
+#[derive(Clone)]
+struct Verdict(Result<(), NotLoaded>);
+
+impl Loader for Verdict {
+    fn begin(&self) -> Box<dyn Reading> {
+        Box::new(self.clone())
+    }
+}
+
+impl Reading for Verdict {
+    fn feed(&mut self, _: &[u8]) {}
+
+    fn finish(self: Box<Self>) -> Result<(), NotLoaded> {
+        self.0
     }
 }
 
@@ -138,7 +163,8 @@ impl Stage {
         let (home, (log, seconds, paused, clock_error, capacity)) =
             (tempfile::tempdir().unwrap(), Default::default());
         std::fs::create_dir(home.path().join("backups")).unwrap();
-        Rc::new(Stage { home, log, seconds, paused, clock_error, capacity, word: Cell::new("write") })
+        let (word, verdict) = (Cell::new("write"), RefCell::new(Ok(())));
+        Rc::new(Stage { home, log, seconds, paused, clock_error, capacity, word, verdict })
     }
 
     /// A new process of node `id`, with an interval of 20 s and a retention of 40 s.

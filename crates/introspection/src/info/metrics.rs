@@ -7,7 +7,7 @@ use redisraft_model::cluster::topology::is_healthy;
 use redisraft_model::status::{Role, State, Status};
 
 /// Fields that hold a text while something is wrong. Their twins are 1 then.
-const TROUBLES: [&str; 11] = [
+const TROUBLES: [&str; 12] = [
     "slow",
     "obstacle",
     "hazard",
@@ -16,6 +16,7 @@ const TROUBLES: [&str; 11] = [
     "backup_failure",
     "backup_copy_failure",
     "trouble",
+    "unloadable_dump",
     "duplicate_id",
     "first_hole",
     "log_prepare_last_error",

@@ -346,6 +346,8 @@ fn add_snapshot(fields: &mut Fields, status: &Status) {
     fields.add("snapshots_received", snapshot.received);
     fields.add_flag("snapshot_in_progress", snapshot.in_progress);
     fields.add("snapshot_wanted_secs", snapshot.wanted_secs);
+    let own = status.member(status.node_id);
+    fields.add("unloadable_dump", own.map_or("", |own| &own.reported.unloadable));
 }
 
 fn add_backups(fields: &mut Fields, status: &Status) {
@@ -385,7 +387,7 @@ mod tests {
         num_nodes num_voting_nodes node0 node1 secret_rotating duplicate_id trouble node1_trouble log_entries current_index commit_index last_applied_index lag_ms file_size \
         cache_memory_size cache_entries fsync_count fsync_max_microseconds fsync_avg_microseconds snapshot_filename \
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
-        snapshot_in_progress snapshot_wanted_secs proxy_reqs proxy_failed_reqs proxy_outstanding_reqs \
+        snapshot_in_progress snapshot_wanted_secs unloadable_dump proxy_reqs proxy_failed_reqs proxy_outstanding_reqs \
         proxy_recovered_reqs proxy_resent_reqs leader_changes \
         partial_rollbacks full_rollbacks rollback_pending_keys transfers failed_transfers \
         stalled disk_stalls main_stalls held_clients held_bytes \

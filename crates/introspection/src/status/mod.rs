@@ -212,6 +212,13 @@ impl<'s> Overview<'s> {
                 _ => problems.push(assessed.sentence()),
             }
             problems.extend(self.invalid_certificate(assessed));
+            let reported = &assessed.member.reported;
+            if assessed.answers()
+                && !reported.unloadable.is_empty()
+                && reported.unloadable != reported.trouble
+            {
+                problems.push(format!("at {addr}, {}", reported.unloadable));
+            }
             let unheard =
                 self.named(assessed.unheard()).filter(|other| assessed.answers() && other.answers());
             problems.extend(unheard.map(|other| format!("{addr} has no link to {}", other.member.addr)));

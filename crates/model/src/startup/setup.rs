@@ -5,6 +5,7 @@ use crate::cluster::address::Addresses;
 use crate::server::version::Server;
 use crate::settings::Settings;
 use crate::shared_config::Change;
+use redisraft_storage::snapshot::Loader;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ pub struct Setup {
     pub log_directory: PathBuf,
     /// The disk of the log, which is memory with `raft.persist no`.
     pub disk: Arc<LogDisk>,
+    /// Reads each dump before anything is given up for it.
+    pub loader: Arc<dyn Loader>,
     /// The addresses that this node announces.
     pub addresses: Addresses,
     /// Where the local server listens.

@@ -93,6 +93,8 @@ pub struct Reported {
     pub module: Option<String>,
     /// Why its server cannot work; empty if there is no problem.
     pub trouble: String,
+    /// One line on a dump that its server's loader has not read; empty if there is none.
+    pub unloadable: String,
     /// It does not campaign. That is all that release 0.2 reports of a stall or of a wrong dataset.
     pub abstains: bool,
     /// Its release sends no health report.

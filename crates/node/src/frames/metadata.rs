@@ -31,6 +31,8 @@ pub struct NodeMetadata {
     pub applied: Index,
     /// One line that says why the server cannot work; empty if there is no problem.
     pub trouble: String,
+    /// One line on a dump that the server's loader has not read; empty if there is none.
+    pub unloadable: String,
     /// The node does not campaign, because its disk or server is stalled or its dataset is wrong.
     pub abstains: bool,
     /// The node's `raft.sentinel-port`; 0 = none.
@@ -91,8 +93,12 @@ impl NodeMetadata {
         }
         text.extend(ineligibility.map(|ineligibility| format!("\nobstacle={}", ineligibility.word())));
         let unanswered = self.unanswered.as_ref().map(Unanswered::to_words).unwrap_or_default();
-        let lines =
-            [("hazard", restart_risk.as_str()), ("unanswered", unanswered.as_str()), ("doubt", doubt)];
+        let lines = [
+            ("hazard", restart_risk.as_str()),
+            ("unanswered", unanswered.as_str()),
+            ("doubt", doubt),
+            ("unloadable", &self.unloadable),
+        ];
         for (key, line) in lines.into_iter().chain(shortages.named()) {
             if !line.is_empty() {
                 text +=
@@ -159,6 +165,7 @@ impl NodeMetadata {
                 }
                 "certificate" => add_certificate(&mut metadata.preflight.certificates, value)?,
                 "trouble" => metadata.trouble = truncated(value, MAX_TROUBLE_BYTES).to_string(),
+                "unloadable" => metadata.unloadable = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "abstains" => metadata.abstains = value == "yes",
                 "sentinel_port" => metadata.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => metadata.has_sentinel_clients = value == "yes",
@@ -243,6 +250,7 @@ mod tests {
             module: "0.1.0".into(),
             applied: u64::MAX,
             trouble,
+            unloadable: String::new(),
             abstains: true,
             sentinel_port: 26379,
             has_sentinel_clients: true,

@@ -327,7 +327,10 @@ impl Node {
     fn hand_over_if_unable<W: World>(&mut self, world: &W, now_us: u64) {
         let (leads, is_stuck) = (self.raft.role() == Role::Leader, self.is_stuck(now_us));
         self.leadership.handover.observe(is_stuck, now_us);
-        let (is_idle, limit_us) = (leads && !self.server.serves(), self.settings.server_timeout_us());
+        // A server that is not given its snapshot will not get ready.
+        let limit_us =
+            if self.snapshots.unloadable.holds_load() { 0 } else { self.settings.server_timeout_us() };
+        let is_idle = leads && !self.server.serves();
         // A promotion is waited for, as it ends within moments.
         let replacement =
             match self.leadership.not_ready.is_overdue(is_idle, limit_us, now_us) && self.server.is_shut() {

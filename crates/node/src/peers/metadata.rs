@@ -36,6 +36,7 @@ const REPEAT_US: u64 = 1_000_000;
 #[derive(PartialEq, Eq)]
 pub(super) struct View<'a> {
     pub trouble: &'a str,
+    pub unloadable: &'a str,
     pub abstains: bool,
     pub has_sentinel_clients: bool,
     pub backup: &'a BackupMetadata,
@@ -54,6 +55,7 @@ impl View<'_> {
     fn of(metadata: &NodeMetadata) -> View<'_> {
         View {
             trouble: &metadata.trouble,
+            unloadable: &metadata.unloadable,
             abstains: metadata.abstains,
             has_sentinel_clients: metadata.has_sentinel_clients,
             backup: &metadata.backup,
@@ -74,6 +76,7 @@ impl View<'_> {
             module: env!("CARGO_PKG_VERSION").to_string(),
             applied,
             trouble: self.trouble.to_string(),
+            unloadable: self.unloadable.to_string(),
             abstains: self.abstains,
             sentinel_port,
             has_sentinel_clients: self.has_sentinel_clients,

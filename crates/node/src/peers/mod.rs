@@ -147,6 +147,7 @@ impl Node {
             return Reported {
                 module: Some(env!("CARGO_PKG_VERSION").to_string()),
                 trouble: self.server.trouble.clone(),
+                unloadable: self.snapshots.unloadable.report().into(),
                 abstains: self.abstains(),
                 is_earlier_release: false,
                 health: Some(self.own_health(world)),
@@ -160,6 +161,7 @@ impl Node {
         Reported {
             module: metadata.map(|metadata| metadata.module.clone()),
             trouble: metadata.map_or(String::new(), |metadata| metadata.trouble.clone()),
+            unloadable: metadata.map_or(String::new(), |metadata| metadata.unloadable.clone()),
             abstains: metadata.is_some_and(|metadata| metadata.abstains),
             is_earlier_release: world.peer_version(id) < kinds::Presence::Presence.since(),
             health: self.peers.records.health_of(id, world.incarnation_at(id), world.now_us()).cloned(),
@@ -334,6 +336,7 @@ impl Node {
     fn metadata_view<W: World>(&self, world: &W) -> metadata::View<'_> {
         metadata::View {
             trouble: &self.server.trouble,
+            unloadable: self.snapshots.unloadable.report(),
             abstains: self.abstains(),
             has_sentinel_clients: world.bridge().has_sentinel_clients(),
             backup: self.backups.metadata(),

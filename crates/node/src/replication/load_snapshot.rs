@@ -4,7 +4,8 @@
 //! checksum of the whole file is right, so the server never finishes loading a damaged snapshot.
 //!
 //! A server that cannot load the dump, for example because its format is too new, reconnects at once. The reply is
-//! then delayed by a pause that doubles with each attempt.
+//! then delayed by a pause that doubles with each attempt. `snapshots/unloadable.rs` gets another snapshot then, and when
+//! a load has ended the process.
 //!
 //! The dataset is emptied first, so that the server loads from the socket and does not overwrite the user's own dump.
 //! The stream starts with `SELECT 0`, because an RDB can name another database for it.
@@ -33,6 +34,8 @@ const LOCAL_READER: u64 = 1 << 63;
 /// The pause before the third attempt to load a dataset, and the longest pause.
 const FIRST_PAUSE_US: u64 = 200_000;
 const LONGEST_PAUSE_US: u64 = 600_000_000;
+/// After so many failed attempts the node asks for another snapshot.
+const FAILED_ATTEMPTS: u32 = 4;
 /// How often a waiting server is told to keep waiting. It would give up after `repl-timeout`, 60 s by default.
 const WAIT_PERIOD_US: u64 = 10_000_000;
 
@@ -104,11 +107,18 @@ impl Node {
         following.feed = None;
         let attempts = &mut following.attempts;
         let pause_us = attempts.pause_us();
+        if attempts.load_at_us.is_none() && self.snapshots.unloadable.holds_load() {
+            attempts.load_at_us = Some(now_us);
+        }
         if attempts.load_at_us.is_none() && pause_us == 0 {
             return self.full_resync(world);
         }
         if attempts.load_at_us.is_none() {
             attempts.load_at_us = Some(now_us + pause_us);
+            if attempts.begun >= FAILED_ATTEMPTS && !attempts.format.is_empty() {
+                let newest = self.snapshots.newest_index();
+                self.snapshots.unloadable.on_loads_failed(newest, now_us);
+            }
             if let Some(trouble) = self.load_trouble() {
                 log::warn!("{trouble}; the next attempt comes in {} ms", pause_us / 1000);
                 self.set_trouble(trouble);
@@ -124,7 +134,9 @@ impl Node {
             return;
         };
         let (now_us, Some(load_at_us)) = (world.now_us(), attempts.load_at_us) else { return };
-        if now_us >= load_at_us {
+        if now_us >= load_at_us && self.snapshots.unloadable.holds_load() {
+            attempts.load_at_us = Some(now_us + FIRST_PAUSE_US);
+        } else if now_us >= load_at_us {
             attempts.load_at_us = None;
             return self.full_resync(world);
         }
@@ -154,7 +166,7 @@ impl Node {
     }
 
     /// Sets [`LocalServer::trouble`], and has it published.
-    pub(super) fn set_trouble(&mut self, trouble: String) {
+    pub(crate) fn set_trouble(&mut self, trouble: String) {
         self.server.trouble = trouble;
         self.reports.touch();
     }
@@ -213,6 +225,7 @@ impl Node {
                 None
             }
             Some(about) => {
+                world.snapshot(Job::BeginLoad);
                 let conversion = Conversion::begin(world, &fresh, about.id.bytes);
                 let (reader, crc) = (LOCAL_READER | self.server.loads, crc32fast::Hasher::new());
                 Some(Loading { id: about.id, reader, asked: 0, sent: 0, crc, conversion })
@@ -228,9 +241,19 @@ impl Node {
         following.attempts.begin();
     }
 
+    /// The first `RAFT.APPLIED` follows the dump, so the server has loaded that.
+    fn confirm_load<W: World>(&mut self, world: &mut W) {
+        if self.snapshots.is_load_unconfirmed && world.bridge().applied() > 0 {
+            self.snapshots.is_load_unconfirmed = false;
+            world.snapshot(Job::EndLoad);
+            self.snapshots.loaded();
+        }
+    }
+
     /// Reads ahead in the snapshot as fast as the socket takes it.
     pub(crate) fn pump_load<W: World>(&mut self, world: &mut W) {
         self.load_if_due(world);
+        self.confirm_load(world);
         let newer_is_there = self.snapshots.transfers.is_kept();
         let ServerRole::Following(Following { loading: Some(loading), connected: true, .. }) =
             &mut self.server.role
@@ -299,7 +322,7 @@ impl Node {
             (loading.asked, loading.sent, loading.crc) = (0, 0, crc32fast::Hasher::new());
         } else if complete {
             world.snapshot(Job::Proven);
-            self.snapshots.proven();
+            self.snapshots.is_load_unconfirmed = true;
             self.server.loaded(world, id.index);
         }
         Ok(())

@@ -52,6 +52,19 @@ use world::RealWorld;
 pub struct Found(OnDisk);
 
 impl Found {
+    /// Removes the server's own dump if that is a copy of the snapshot which may have ended the last process. A server
+    /// that cannot load from a socket makes such a copy, and would load it at its start, before the node can act.
+    pub fn remove_half_loaded(&self, dump: &std::path::Path) -> Result<(), String> {
+        if !self.0.store.is_half_loaded(dump) {
+            return Ok(());
+        }
+        log::warn!(
+            "removing {}: it is the server's copy of a snapshot that it has not loaded",
+            dump.display()
+        );
+        std::fs::remove_file(dump).map_err(|error| format!("cannot remove {}: {error}", dump.display()))
+    }
+
     /// The shared users and settings at the end of the log, if it has any.
     pub fn shared_config(&self) -> Result<Option<Change>, String> {
         let Found(OnDisk { log, snapshot, .. }) = self;

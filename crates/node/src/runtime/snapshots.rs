@@ -8,7 +8,7 @@ use redisraft_model::startup::setup::Setup;
 use redisraft_net::Links;
 use redisraft_storage::log::Log;
 use redisraft_storage::log::disk::Disk;
-use redisraft_storage::snapshot::{About, Done, Job, STEP_PAUSE, SnapshotError, Store, WaitingReads};
+use redisraft_storage::snapshot::{About, Done, Job, Loader, STEP_PAUSE, SnapshotError, Store, WaitingReads};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
@@ -140,7 +140,8 @@ pub(super) struct OnDisk {
 ///
 /// Fails like [`beside`], or if the log cannot be replaced.
 pub(super) fn open_beside(setup: &Setup, links: &Links, mut log: Log) -> Result<OnDisk, Fatal> {
-    let (store, anew) = beside(setup.disk.clone(), &setup.log_directory, &mut log)?;
+    let loader = (!setup.settings.witness).then(|| setup.loader.clone());
+    let (store, anew) = beside(setup.disk.clone(), &setup.log_directory, &mut log, loader)?;
     if let Some(base) = anew {
         drop(log);
         log = start::replace_log(setup, links, base)?;
@@ -153,15 +154,23 @@ pub(super) fn open_beside(setup: &Setup, links: &Links, mut log: Log) -> Result<
 /// position if the installation of a snapshot was interrupted. The caller must then restart the log at that position
 /// before using it. Damaged snapshots are set aside, unless the start fails.
 ///
+/// A witness has no `loader`. Its server loads nothing, and may be older or smaller than those of the others.
+///
 /// Fails on a disk error, or if no intact snapshot covers the entries before the log.
 pub fn beside(
     disk: Arc<dyn Disk>,
     directory: &Path,
     log: &mut Log,
+    loader: Option<Arc<dyn Loader>>,
 ) -> Result<(Store, Option<(u64, u64)>), Fatal> {
     // Skip the verification if nothing could replace the snapshot: it is verified anyway when the server loads it.
     let is_needed = log.base().0 > 0 && log.holes().is_empty();
     let (mut store, anew) = beside_read(disk, directory, log, is_needed)?;
+    loader.into_iter().for_each(|loader| store.set_loader(loader));
+    store.examine_past_loads()?;
+    if log.base().0 == 0 && log.holes().is_empty() && anew.is_none() {
+        store.give_up_refused();
+    }
     if let Err(error) = store.set_damaged_aside() {
         log::warn!("a damaged snapshot stays in its place: {error}");
     }

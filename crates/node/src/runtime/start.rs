@@ -153,6 +153,7 @@ impl Runtime {
         self.world.snapshot(Job::Proven); // the store has read all of it a moment ago
         let node = self.node.as_mut().expect("just started");
         node.server_holds(last_index, replid, offset);
+        node.snapshots.loaded();
         if let Some((replid, offset)) = self.early_psync.take() {
             node.on_feed_psync(&mut self.world, &replid, offset);
         }
@@ -188,6 +189,7 @@ impl Runtime {
             feed_token: self.setup.feed_token.clone(),
         };
         (self.world.log, self.world.storing) = (Some(log), None);
+        let past_loads = store.past_loads().clone();
         let worker = Worker::start(store, self.world.links.waker());
         self.world.snapshots = Some(worker.map_err(|error| Fatal::Start(error.to_string()))?);
         self.world.configure(&self.setup.settings);
@@ -198,6 +200,7 @@ impl Runtime {
         self.durable = 0;
         let mut node = Node::new(start, &mut self.world);
         node.resume_rotation(secrets);
+        node.resume_loads(&self.world, past_loads);
         let dump = PathBuf::from(dump_name(node.cluster_id(), node.id()));
         let is_dump_taken = self.resume_versions(&mut node, &dump)?;
         node.report_now(&mut self.world); // before any client learns of the cluster
@@ -329,6 +332,7 @@ impl Runtime {
         log.and_then(|log| {
             let opened = Store::open(self.setup.disk.clone(), &self.setup.log_directory, &cluster_id);
             let (mut store, _) = opened.map_err(|error| error.to_string())?;
+            store.set_loader(self.setup.loader.clone());
             if let Some(Done::Kept { result: Err(error) }) = store.run(Job::Keep { source: file, draft }) {
                 return Err(error.to_string());
             }

@@ -366,6 +366,14 @@ mod tests {
         Settings { log_fsync, log_scrub_bytes_per_s, log_segment_bytes, ..Settings::default() }
     }
 
+    struct NoDumps;
+
+    impl redisraft_storage::snapshot::Loader for NoDumps {
+        fn begin(&self) -> Box<dyn redisraft_storage::snapshot::Reading> {
+            unreachable!("these tests make no dump")
+        }
+    }
+
     fn world(directory: &Path) -> RealWorld {
         let links = Links::new(LinkConfig {
             encryption: Default::default(),
@@ -379,6 +387,7 @@ mod tests {
             settings: Arc::new(careless()),
             log_directory: directory.to_path_buf(),
             disk: Arc::new(redisraft_model::startup::log_disk::LogDisk::new(directory, true)),
+            loader: Arc::new(NoDumps),
             addresses: Default::default(),
             server: (Ipv4Addr::LOCALHOST, 1).into(),
             server_release: None,

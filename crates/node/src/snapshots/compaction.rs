@@ -68,7 +68,8 @@ impl Node {
 
     /// Purges the entries that the newest snapshot covers (N8), except those that followers still need.
     pub(crate) fn compact_log<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
-        let Some(id) = self.snapshots.newest.as_ref().map(|about| about.id) else { return Ok(()) };
+        let newest = self.snapshots.newest.as_ref().filter(|_| self.snapshots.is_loadable);
+        let Some(id) = newest.map(|about| about.id) else { return Ok(()) };
         self.review_growth(world);
         let kept_bytes =
             (self.settings.log_max_file_bytes / KEPT_PART).min(id.bytes).max(self.settings.log_keep_bytes);
@@ -96,6 +97,9 @@ impl Node {
     /// them.
     pub(super) fn purge_erased<W: World>(&mut self, world: &mut W, through: Index) -> Result<(), Fatal> {
         assert!(through <= self.snapshots.newest_index(), "N8: entry {through} is in no snapshot");
+        if !self.snapshots.is_loadable {
+            return Ok(());
+        }
         if through <= self.raft.base().index {
             world.purge(through); // segments without entries may be left
             return Ok(());

@@ -1,8 +1,9 @@
 //! Sends, receives and installs the snapshot for a node that needs entries which the leader has purged.
 //!
 //! The leader repeats its offer with each heartbeat. The peer requests the parts, a window at a time. Its store
-//! writes them, and gives the snapshot its final name if the checksum is right. Only then does the peer replace its
-//! log and have its server load the snapshot. Heartbeats, votes and reads continue throughout.
+//! writes them, and gives the snapshot its final name if the checksum is right and the server's loader has read it.
+//! Only then does the peer replace its log and have its server load the snapshot.
+//! Heartbeats, votes and reads continue throughout.
 //!
 //! A peer shows its need by refusing the leader's heartbeat at the base of the log. After a lost connection it resumes
 //! with any sender that has the same snapshot, which is safe because a snapshot is committed state. Each part has a
@@ -150,13 +151,14 @@ impl Node {
         self.raft.last().index > 0 || self.snapshots.transfers.offered
     }
 
-    /// Whether the snapshot of entry `index` would repair a damaged log or a wrong dataset, or shorten a witness's log,
-    /// even though the log holds that entry.
+    /// Whether the snapshot of entry `index` would repair a damaged log, a wrong dataset or a snapshot that does not
+    /// load, or shorten a witness's log, even though the log holds that entry.
     fn is_repaired_by(&self, index: Index) -> bool {
         let is_follower = self.raft.role() != Role::Leader;
         self.replaces_lost_entry(index)
             || (is_follower
                 && (self.repair.datasets.wants_snapshot(index) || self.snapshots.is_fetched(index)))
+            || (is_follower && self.snapshots.unloadable.wants(index))
     }
 
     /// Periodically offers the newest snapshot to each peer that needs one.
@@ -285,6 +287,9 @@ impl Node {
         if !useful || now_us < self.snapshots.transfers.not_before_us {
             return;
         }
+        if self.snapshots.unloadable.declines(about.id, now_us) {
+            return;
+        }
         if about.cluster_id != self.cluster_id {
             return log::error!("node {from} offers a snapshot of cluster {}", about.cluster_id);
         }
@@ -378,6 +383,9 @@ impl Node {
                 log::error!("the snapshot of entry {} could not be stored: {error}", id.index);
                 self.snapshots.transfers.incoming = None;
                 self.snapshots.transfers.not_before_us = world.now_us() + REFUSED_PAUSE_US;
+                if let SnapshotError::NotLoaded(failure) = error {
+                    self.snapshots.unloadable.on_rejected(id, failure, world.now_us());
+                }
                 Ok(())
             }
         }
@@ -417,17 +425,19 @@ impl Node {
             self.membership.needs.truncated(0);
             self.membership.history.replaced(self.committed, position.index, members);
             self.repair.entries.look_again();
-            self.adopt_snapshot(*about);
+            self.adopt_checked_snapshot(*about);
             self.step(world, Input::InstalledSnapshot { position, membership }, &[])?;
             self.dial(world);
         } else {
-            self.adopt_snapshot(*about);
+            let is_wanted = self.snapshots.unloadable.wants(position.index);
+            self.adopt_checked_snapshot(*about);
             if self.raft.role() != Role::Leader {
                 self.step(world, Input::InstalledSnapshot { position, membership }, &[])?;
             }
             let corrupt_entry = self.repair.entries.last_corrupt_up_to(position.index);
             let is_wrong = self.repair.datasets.wants_snapshot(position.index);
             if is_wrong
+                || is_wanted
                 || corrupt_entry.is_some_and(|corrupt_entry| !self.server.dataset_holds(corrupt_entry))
             {
                 self.load_anew(world);

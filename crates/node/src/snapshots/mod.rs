@@ -13,7 +13,8 @@
 //!
 //! * N7 A dump is kept as the snapshot of an entry only when that entry, with the same term, is committed and durable
 //!   here.
-//! * N8 Only entries that a durable snapshot covers are purged.
+//! * N8 Only entries that a durable snapshot covers are purged, and only after the server's loader has read that
+//!   snapshot. `unloadable.rs` says what happens if it cannot.
 //!
 //! Only one snapshot is made at a time, and none while one is received or loaded. `compaction.rs` says when a snapshot
 //! is due and what is purged, and `node/forks/` when it is this node's turn to fork. The dump's own checksum is
@@ -28,8 +29,10 @@ mod erasing;
 mod exchange;
 mod fetching;
 mod growth;
+mod unloadable;
 mod window;
 
+use crate::frames::{ComparisonFrame, Frame};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use erasing::Erasing;
@@ -39,8 +42,9 @@ use growth::Growth;
 use redisraft_consensus::{Index, NodeId, PeerProgress, Position, Role};
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
 use redisraft_model::status::SnapshotStatus;
-use redisraft_storage::snapshot::{About, Done, Draft, Id, Job, SnapshotError};
+use redisraft_storage::snapshot::{About, Done, Draft, Id, Job, PastLoads, SnapshotError};
 use std::path::{Path, PathBuf};
+use unloadable::Unloadable;
 
 /// No snapshot starts while an entry of this size is being fed or committed, or for `LONG_REST_US` afterwards,
 /// because the server's allocator returns freed memory only after ten seconds. The whole wait is at most
@@ -81,6 +85,13 @@ pub(super) struct Snapshots {
     /// The newest snapshot that is durable, together with its sidecar.
     pub newest: Option<About>,
     pub transfers: SnapshotTransfers,
+    pub unloadable: Unloadable,
+    /// The server's loader has read the newest snapshot. For one that an earlier process has left, that is the first load.
+    pub is_loadable: bool,
+    /// The server was sent a whole snapshot, and has not shown yet that it has loaded that.
+    pub is_load_unconfirmed: bool,
+    /// The server's trouble, as `unloadable` has last set it.
+    trouble: Option<String>,
     fetching: Fetching,
     erasing: Erasing,
     growth: Growth,
@@ -122,6 +133,10 @@ impl Snapshots {
         Snapshots {
             newest,
             transfers: SnapshotTransfers::default(),
+            unloadable: Unloadable::default(),
+            is_loadable: false,
+            is_load_unconfirmed: false,
+            trouble: None,
             fetching: Fetching::default(),
             erasing: Erasing::default(),
             growth: Growth::new(),
@@ -148,7 +163,7 @@ impl Snapshots {
 
     /// The snapshot that may be offered to peers.
     pub fn to_offer(&self) -> Option<&About> {
-        self.newest.as_ref().filter(|_| !self.is_damaged)
+        self.newest.as_ref().filter(|_| !self.is_damaged && !self.unloadable.holds_load())
     }
 
     pub fn newest_index(&self) -> Index {
@@ -159,8 +174,11 @@ impl Snapshots {
         self.newest.as_ref().map_or(0, |about| about.id.bytes)
     }
 
-    /// The newest snapshot has been verified. Schedules a purge, which the previous process may not have got to.
-    pub fn proven(&mut self) {
+    /// The server has loaded the newest snapshot, or a witness has verified it. Schedules a purge, which the previous
+    /// process may not have got to.
+    pub fn loaded(&mut self) {
+        self.is_loadable = true;
+        self.unloadable.on_loaded();
         self.purge_again_us = self.purge_again_us.or(Some(0));
     }
 
@@ -387,9 +405,47 @@ impl Node {
         Ok(())
     }
 
+    /// To be called before the first turn, with what the store knows of earlier processes.
+    pub fn resume_loads<W: World>(&mut self, world: &W, past: PastLoads) {
+        let newest = self.snapshots.newest_index();
+        self.snapshots.unloadable.start(past, newest, world.now_us());
+        self.show_unloadable();
+    }
+
+    /// Asks the leader for a snapshot in place of one that the server cannot load.
+    fn pump_unloadable<W: World>(&mut self, world: &mut W) {
+        if self.snapshots.unloadable.is_active() {
+            let is_fit = |id: &NodeId| self.peers.metadata_of(*id).is_none_or(|it| it.trouble.is_empty());
+            let helper = self.raft.leader().filter(|leader| *leader != self.id).filter(is_fit);
+            let view = unloadable::View {
+                now_us: world.now_us(),
+                has_helper: helper.is_some(),
+                is_only_member: self.members().0.len() == 1,
+                is_receiving: self.snapshots.transfers.is_installing(),
+                committed: self.committed,
+            };
+            if let Some((leader, through)) = helper.zip(self.snapshots.unloadable.turn(&view)) {
+                world.send(leader, Frame::Comparison(ComparisonFrame::Renew { through }));
+            }
+        }
+        self.show_unloadable();
+    }
+
+    /// Makes a snapshot that does not load the server's trouble, unless that has another cause.
+    fn show_unloadable(&mut self) {
+        let trouble = self.snapshots.unloadable.trouble();
+        let shown = self.snapshots.trouble.as_deref().unwrap_or_default();
+        let is_free = self.server.trouble.is_empty() || self.server.trouble == shown;
+        if is_free && self.server.trouble != trouble.as_deref().unwrap_or_default() {
+            self.set_trouble(trouble.clone().unwrap_or_default());
+            self.snapshots.trouble = trouble;
+        }
+    }
+
     /// Retries a postponed purge, starts a snapshot that is due, and hands a finished dump to the store.
     pub(super) fn pump_snapshots<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.review_growth(world);
+        self.pump_unloadable(world);
         self.pump_erasure(world)?;
         if self.snapshots.purge_again_us.is_some_and(|at| world.now_us() >= at) {
             self.compact_log(world)?;
@@ -457,6 +513,7 @@ impl Node {
         self.is_log_long(*bytes_since, now_us)
             || (*is_damaged && self.committed > self.snapshots.newest_index())
             || !waiting.is_empty()
+            || self.snapshots.unloadable.is_dump_due(self.committed)
     }
 
     /// Whether a snapshot must not wait for its turn. The disk may be full, the growing log would soon leave no room for
@@ -626,7 +683,7 @@ impl Node {
                 self.snapshots.transfers.check_done(world.now_us());
                 if self.settings.witness && result.is_ok() && id.index == self.snapshots.newest_index() {
                     world.snapshot(Job::Proven); // as a load proves it on other nodes
-                    self.snapshots.proven();
+                    self.snapshots.loaded();
                 }
                 self.snapshots.snapshot_checked(id, result);
                 Ok(())
@@ -645,6 +702,11 @@ impl Node {
         let making = self.snapshots.making.take().expect("a dump is kept once, while it is being made");
         match result {
             Err(error) => {
+                if let (SnapshotError::NotLoaded(failure), Some(at)) = (&error, making.position) {
+                    self.snapshots.unloadable.on_dump_not_loaded(at.index, failure);
+                    let rest_us = RESTS * (world.now_us() - making.started_us);
+                    self.snapshots.retry_pause_us = self.snapshots.retry_pause_us.max(rest_us);
+                }
                 self.snapshot_failed(world, &error.to_string());
                 Ok(())
             }
@@ -656,13 +718,21 @@ impl Node {
                 self.snapshots.rests_until_us = world.now_us() + RESTS * took_us;
                 self.snapshots.created += 1;
                 self.snapshots.retry_pause_us = RETRY_PAUSE_US;
-                self.adopt_snapshot(about);
+                self.adopt_checked_snapshot(about);
                 self.compact_log(world)?;
                 self.report_now(world); // INFO must be current before the answer
                 self.snapshots.answer_waiting(world, id.index, Answer::Ok);
                 Ok(())
             }
         }
+    }
+
+    /// The same as [`Node::adopt_snapshot`], for one that the store has just kept.
+    fn adopt_checked_snapshot(&mut self, about: About) {
+        self.adopt_snapshot(about);
+        self.snapshots.is_loadable = true;
+        self.snapshots.unloadable.on_replaced();
+        self.show_unloadable();
     }
 
     /// Makes a durable snapshot the newest one.

@@ -378,7 +378,7 @@ fn a_restart_gives_redis_the_snapshot_and_then_the_entries_behind_it() {
     assert!(driven.fed_text().contains("SET\r\n$1\r\nf"));
 }
 
-/// The process was killed between snapshot and purge. The purge waits until the load has verified the snapshot.
+/// The process was killed between snapshot and purge. The purge waits until the server has loaded the snapshot.
 #[test]
 fn what_a_snapshot_holds_and_the_log_was_not_purged_of_goes_after_a_restart() {
     let rdb = b"REDIS0010 a dataset";
@@ -386,6 +386,9 @@ fn what_a_snapshot_holds_and_the_log_was_not_purged_of_goes_after_a_restart() {
     driven.psync("?", 0);
     assert_eq!(driven.world.purged, 0);
     assert!(read_parts(&mut driven, rdb));
+    driven.turn();
+    assert_eq!(driven.world.purged, 0, "the checksum is right, but the server may still refuse the dump");
+    driven.world.bridge.set_applied(5);
     driven.turn();
     assert_eq!(
         (driven.world.purged, driven.node.raft.base().index),

@@ -365,7 +365,9 @@ impl Node {
         if !self.sharing.ledger.is_applied() {
             return Ok(None); // N13
         }
-        let is_usable = |about: &&About| (wanted..=self.raft.commit()).contains(&about.id.index);
+        let is_usable = |about: &&About| {
+            self.snapshots.is_loadable && (wanted..=self.raft.commit()).contains(&about.id.index)
+        };
         let Some(about) = self.snapshots.to_offer().filter(is_usable).cloned() else {
             let has_rested = world.now_us() >= self.snapshots.rests_until_us && !self.snapshots.is_making();
             self.snapshots.asked |= has_rested && self.server.dataset_holds(wanted);

@@ -1,5 +1,6 @@
 //! The errors of snapshots. Each message names the file, the expected value and what to do.
 
+use super::loader::NotLoaded;
 use crate::log::medium::is_unreadable;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,8 @@ pub enum SnapshotError {
     OutOfOrder { expected: u64, found: u64 },
     #[error("the snapshot that was sent is damaged: expected crc {expected:08x}, found {found:08x}")]
     Received { expected: u32, found: u32 },
+    #[error(transparent)]
+    NotLoaded(#[from] NotLoaded),
 }
 
 impl SnapshotError {

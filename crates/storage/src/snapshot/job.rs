@@ -27,6 +27,10 @@ pub enum Job {
     Check { id: Id },
     /// Record that the newest snapshot was read whole and its checksum is right.
     Proven,
+    /// Record that the server is about to load the newest snapshot, for [`super::PastLoads`].
+    BeginLoad,
+    /// Record that the server has loaded it.
+    EndLoad,
     /// Start receiving this snapshot from a peer. Any reception under way is dropped.
     Receive { about: Box<About> },
     /// Drop the reception under way.
@@ -53,7 +57,7 @@ pub enum Done {
         result: Result<(), SnapshotError>,
     },
     /// All up to `through` is written; with the last part the snapshot has become the newest one (`complete`), or
-    /// was dropped because of its checksum.
+    /// was dropped because of its checksum or by the loader.
     Parted {
         reception: u64,
         id: Id,

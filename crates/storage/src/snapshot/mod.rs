@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Renaming the sidecar is the commit point, and the sidecar is removed first when a pair is removed. A snapshot from a
-//! peer takes the same steps. No file gets its final name before its checksum is verified.
+//! peer takes the same steps. No file gets its final name before its checksum is verified, and before the store's
+//! [`Loader`], if it has one, has read it.
 //!
 //! If a node can start without a damaged pair, that pair gets the ending `.damaged`, and is removed with the older
 //! pairs.
@@ -24,6 +25,8 @@ mod error;
 mod given;
 mod job;
 mod label;
+mod loader;
+mod loads;
 mod parts;
 mod readers;
 mod receive;
@@ -37,5 +40,7 @@ pub use error::SnapshotError;
 pub use given::{GivenDump, Unusable};
 pub use job::{Done, Draft, Job, WaitingReads};
 pub use label::{Label, config_field, copy_labelled, copy_with_config, split_config};
+pub use loader::{Loader, NotLoaded, Reading};
+pub use loads::PastLoads;
 pub use store::{Opened, Store};
 pub use survey::{Depth, survey};

@@ -2,6 +2,7 @@
 
 use super::about::{About, Id};
 use super::error::SnapshotError;
+use super::loader::Reading;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use std::path::{Path, PathBuf};
 
@@ -15,11 +16,14 @@ pub(super) struct Receiving {
     file: Option<FileHandle>,
     through: u64,
     crc: crc32fast::Hasher,
+    /// The loader reads the parts as they arrive. A check afterwards would give the sender time to purge the entries that
+    /// follow the snapshot.
+    reading: Option<Box<dyn Reading>>,
 }
 
 impl Receiving {
-    pub fn new(about: About, path: PathBuf) -> Receiving {
-        Receiving { about, path, file: None, through: 0, crc: crc32fast::Hasher::new() }
+    pub fn new(about: About, path: PathBuf, reading: Option<Box<dyn Reading>>) -> Receiving {
+        Receiving { about, path, file: None, through: 0, crc: crc32fast::Hasher::new(), reading }
     }
 
     pub fn id(&self) -> Id {
@@ -57,16 +61,18 @@ impl Receiving {
             file.sync_data().map_err(SnapshotError::io("fdatasync", &self.path))?;
         }
         self.crc.update(bytes);
+        self.reading.iter_mut().for_each(|reading| reading.feed(bytes));
         self.through = end;
         Ok(self.through == self.about.id.bytes)
     }
 
-    /// Makes the complete file durable. Fails if it does not match the announced checksum.
+    /// Makes the complete file durable. Fails if it does not match the announced checksum, or does not load.
     pub fn finish(self) -> Result<About, SnapshotError> {
         let (expected, found) = (self.about.id.crc, self.crc.finalize());
         if found != expected {
             return Err(SnapshotError::Received { expected, found });
         }
+        self.reading.map_or(Ok(()), |reading| reading.finish())?;
         if let Some(file) = self.file {
             file.sync_all().map_err(SnapshotError::io("fsync", &self.path))?;
         }

@@ -14,10 +14,12 @@ use super::about::{About, DAMAGED, Id, Name, about_name, parse_name, rdb_name};
 use super::dump::DumpCheck;
 use super::error::SnapshotError;
 use super::job::{Done, Draft, Job, WaitingReads};
+use super::loader::{Loader, NotLoaded};
+use super::loads::{self, LOADS, PastLoads};
 use super::parts::Parts;
 use super::readers::Readers;
 use super::receive::{Receiving, SYNC_BYTES};
-use super::survey::{Depth, names, positions, read_pair};
+use super::survey::{Depth, compare, names, positions, read_pair};
 use crate::log::disk::removal::Removal;
 use crate::log::disk::{Disk, FileHandle, Mode};
 use bytes::Bytes;
@@ -56,6 +58,10 @@ pub struct Store {
     readers: Readers,
     parts: Parts,
     removal: Removal,
+    loader: Option<Arc<dyn Loader>>,
+    past_loads: PastLoads,
+    /// The snapshot that was the newest when the last process ended during a load.
+    half_loaded: Option<Id>,
 }
 
 /// The result of opening a store.
@@ -133,6 +139,9 @@ impl Store {
             readers: Readers::default(),
             parts: Parts::default(),
             removal: Removal::default(),
+            loader: None,
+            past_loads: PastLoads::default(),
+            half_loaded: None,
         }
     }
 
@@ -175,6 +184,61 @@ impl Store {
         Ok(())
     }
 
+    /// From now on a dump becomes the newest snapshot only after `loader` has read it.
+    pub fn set_loader(&mut self, loader: Arc<dyn Loader>) {
+        self.loader = Some(loader);
+    }
+
+    /// Finds out whether the last process has ended during a load. If so, the loader reads the newest snapshot. Fails on
+    /// an I/O error.
+    pub fn examine_past_loads(&mut self) -> Result<(), SnapshotError> {
+        let (Some(about), Some(loader)) = (&self.newest, &self.loader) else { return Ok(()) };
+        let counted = loads::count(self.disk.as_ref(), &self.directory);
+        self.past_loads.unfinished =
+            counted.map_err(SnapshotError::io("read", &self.directory.join(LOADS)))?;
+        if self.past_loads.unfinished == 0 {
+            return Ok(());
+        }
+        self.half_loaded = Some(about.id);
+        let path = self.directory.join(about.file_name());
+        log::warn!("the last process has ended while it loaded a snapshot: checking {}", path.display());
+        let file = self.disk.open(&path, Mode::Read).map_err(SnapshotError::io("open", &path))?;
+        match loader.read(&file, &path, &mut || ()) {
+            Err(SnapshotError::NotLoaded(failure)) => {
+                log::error!("{}: {failure}", path.display());
+                self.past_loads.failure = Some(failure);
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// The result of [`Store::examine_past_loads`].
+    pub fn past_loads(&self) -> &PastLoads {
+        &self.past_loads
+    }
+
+    /// Whether `path` is a copy of the snapshot during whose load the last process has ended.
+    pub fn is_half_loaded(&self, path: &Path) -> bool {
+        let is_copy = |id| {
+            self.disk
+                .open(path, Mode::Read)
+                .is_ok_and(|file| compare(&file, path, id, Depth::Checksum).is_ok())
+        };
+        self.half_loaded.is_some_and(is_copy)
+    }
+
+    /// Counts the newest snapshot as damaged if the loader has refused it. The log must hold all entries.
+    pub fn give_up_refused(&mut self) {
+        let is_refused = matches!(self.past_loads.failure, Some(NotLoaded::Refused(_)));
+        if let Some(About { id, .. }) = self.newest.take_if(|_| is_refused) {
+            log::warn!("the snapshot of entry {} is not needed: the log holds all entries", id.index);
+            self.damaged.push((id.index, id.term));
+            self.past_loads = PastLoads::default();
+            self.forget(&self.directory.join(LOADS));
+        }
+    }
+
     pub fn newest(&self) -> Option<&About> {
         self.newest.as_ref()
     }
@@ -210,6 +274,19 @@ impl Store {
             }
             Job::Proven => {
                 self.proven();
+                None
+            }
+            Job::BeginLoad => {
+                if let Err(error) =
+                    loads::begin(self.disk.as_ref(), &self.directory, self.past_loads.unfinished)
+                {
+                    log::warn!("cannot write {}: {error}", self.directory.join(LOADS).display());
+                }
+                None
+            }
+            Job::EndLoad => {
+                self.past_loads = PastLoads::default();
+                self.forget(&self.directory.join(LOADS));
                 None
             }
             Job::Check { id } => Some(Done::Checked { id, result: self.check(id) }),
@@ -313,13 +390,15 @@ impl Store {
         self.disk.remove(source).map_err(SnapshotError::io("remove", source))
     }
 
-    /// Syncs the file and returns its length and checksum. Checks that it is a whole dump, because the log is about to
-    /// be purged up to it.
+    /// Syncs the file and returns its length and checksum. Checks that it is a whole dump that loads, because the log
+    /// is about to be purged up to it.
     fn settle(&mut self, path: &Path, waiting: &mut dyn WaitingReads) -> Result<(u64, u32), SnapshotError> {
         let file = self.disk.open(path, Mode::Write).map_err(SnapshotError::io("open", path))?;
         file.sync_all().map_err(SnapshotError::io("fsync", path))?;
         let (mut dump, mut crc, mut bytes) = (DumpCheck::new(), crc32fast::Hasher::new(), 0);
+        let mut reading = self.loader.as_ref().map(|loader| loader.begin());
         each_piece(&file, path, |piece| {
+            reading.iter_mut().for_each(|reading| reading.feed(piece));
             dump.update(piece);
             crc.update(piece);
             bytes += piece.len() as u64;
@@ -327,6 +406,7 @@ impl Store {
             Ok(())
         })?;
         dump.finish(path)?;
+        reading.map_or(Ok(()), |reading| reading.finish())?;
         Ok((bytes, crc.finalize()))
     }
 
@@ -480,7 +560,8 @@ impl Store {
 
     fn receive(&mut self, about: About) {
         let temporary = self.temporary(about.id.index, about.id.term);
-        if let Some(former) = self.receiving.replace(Receiving::new(about, temporary)) {
+        let reading = self.loader.as_ref().map(|loader| loader.begin());
+        if let Some(former) = self.receiving.replace(Receiving::new(about, temporary, reading)) {
             self.forget(former.path());
         }
     }

@@ -93,7 +93,7 @@ pub(super) fn read_pair(
     Ok(about)
 }
 
-fn compare(file: &FileHandle, path: &Path, id: Id, depth: Depth) -> Result<(), SnapshotError> {
+pub(super) fn compare(file: &FileHandle, path: &Path, id: Id, depth: Depth) -> Result<(), SnapshotError> {
     let length = file.length().map_err(SnapshotError::io("find the length of", path))?;
     if length != id.bytes {
         let (expected, found) = (format!("a file of {} bytes", id.bytes), format!("{length} bytes"));

@@ -2,12 +2,14 @@
 
 use super::volume::Volume;
 use crate::disk::SimDisk;
+use crate::dumps::BlindLoader;
 use crate::store::DIRECTORY;
 use crate::threads::{self, SPEED, Wait};
 use redisraft_backup::{BackupError, BackupWorker, Directory, Dump, Mount, Second, Source};
 use redisraft_model::bridge::backups::{BackupRequest, Report, View};
 use redisraft_model::bridge::{Bridge, ToRuntime};
 use redisraft_storage::log::Entry;
+use redisraft_storage::snapshot::Loader;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -70,6 +72,10 @@ impl Source for LocalNode {
 
     fn take_suspect_files(&self) -> Vec<PathBuf> {
         self.bridge.suspect_backups.take()
+    }
+
+    fn loader(&self) -> Arc<dyn Loader> {
+        Arc::new(BlindLoader)
     }
 
     fn now(&self) -> Duration {

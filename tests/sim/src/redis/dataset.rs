@@ -398,6 +398,13 @@ impl Dataset {
     }
 }
 
+/// Adds bytes that no load looks at to the end of a dump, and corrects its checksum.
+pub fn with_trailer(dump: &[u8], trailer: &[u8]) -> Vec<u8> {
+    let mut out = [&dump[..dump.len() - 9], &[LABEL_TAG], trailer, &[END_TAG]].concat();
+    out.extend(crc_fast::checksum(CrcAlgorithm::Crc64Redis, &out).to_le_bytes());
+    out
+}
+
 fn present_list(item: Option<&Item>) -> Option<&Vec<Vec<u8>>> {
     match &item?.value {
         Value::List(list) => Some(list),

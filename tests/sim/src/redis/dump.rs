@@ -42,6 +42,8 @@ pub struct Saver {
     pub refuse: bool,
     /// The forks of this turn.
     pub forks: u64,
+    /// The flaw of the dump that the server has loaded in this turn.
+    pub loaded_flaw: Option<crate::dumps::Flaw>,
 }
 
 impl Saver {

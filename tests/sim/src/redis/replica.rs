@@ -148,6 +148,7 @@ impl Replica {
         if loading.bytes.len() == loading.length {
             let Loading { bytes, replid, offset, .. } = self.loading.take().expect("loading");
             assert!(bytes.starts_with(RDB_HEAD), "a dump is loaded");
+            on.saver.loaded_flaw = crate::dumps::Flaw::of(&bytes);
             on.dataset.load(&bytes);
             if !on.dataset.is_empty() {
                 coverage::mark("snapshot loaded");

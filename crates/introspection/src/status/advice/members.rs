@@ -16,6 +16,11 @@ impl Advice<'_> {
         let own_account = |text: String| step(text, [self.cli(addr, "RAFT.HEALTH")]);
         let first = match assessed.condition {
             Condition::Down | Condition::OneWay => return self.for_absent(assessed),
+            Condition::Unhealthy(Problem::Trouble)
+                if !reported.unloadable.is_empty() && reported.unloadable == reported.trouble =>
+            {
+                None
+            }
             Condition::Ready | Condition::Unknown => {
                 reported.preflight.ineligibility.and_then(|it| self.for_ineligibility(addr, it))
             }
@@ -40,7 +45,28 @@ impl Advice<'_> {
                 [ping(&other.member.peer_addr)],
             )
         });
-        first.into_iter().chain(links).collect()
+        first.into_iter().chain(self.for_unloadable(assessed.member)).chain(links).collect()
+    }
+
+    fn for_unloadable(&self, MemberStatus { addr, reported, .. }: &MemberStatus) -> Option<Step> {
+        if reported.unloadable.is_empty() {
+            return None;
+        }
+        let mend = "If a key is named, write it anew or delete it. Otherwise see docs/unloadable-dump.md.";
+        Some(match reported.trouble.is_empty() {
+            true => step(
+                format!(
+                    "At {addr}, the log grows until a dump loads, so watch the disk. {mend} The node tries again by itself, or at once with:"
+                ),
+                [self.cli(addr, "RAFT.DEBUG COMPACT")],
+            ),
+            false => step(
+                format!(
+                    "{addr} needs a snapshot that its server loads. Restart no node that serves, as it may have the only good copy of the data. {mend}"
+                ),
+                [],
+            ),
+        })
     }
 
     fn for_absent(&self, assessed: &AssessedMember) -> Vec<Step> {

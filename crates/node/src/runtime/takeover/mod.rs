@@ -180,8 +180,9 @@ impl Runtime {
                     Log::open_on(disk.clone(), directory, options, start::notify(&self.world.links))
                 })
                 .map_err(|error| error.to_string())?;
-        let (store, _) =
+        let (mut store, _) =
             Store::open(disk.clone(), directory, &identity.cluster_id).map_err(|error| error.to_string())?;
+        store.set_loader(self.setup.loader.clone());
         let snapshots = Worker::start(store, self.world.links.waker())
             .map_err(|error| format!("cannot start a thread: {error}"))?;
         report.dump_name = Some(dump_name(&identity.cluster_id, identity.node_id));
