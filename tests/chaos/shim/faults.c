@@ -6,8 +6,8 @@
  * (durable by itself on a file that was opened with O_DSYNC), fdatasync, fsync, fallocate. The clocks are that of the time
  * of day and CLOCK_BOOTTIME, which elections and leases go by.
  *
- * The shim also resets or delays single connections on which the process forwards commands, and makes certain arguments
- * of INCRBYFLOAT end the process. The rest of the process runs unchanged.
+ * The shim also resets or delays single connections on which the process forwards commands, makes certain arguments
+ * of INCRBYFLOAT end the process, and spoils dumps. The rest of the process runs unchanged.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -56,7 +56,10 @@ struct control {
     _Atomic int64_t reset_countdown;
     /* The port of the member that this gateway stands beside, or 0. */
     _Atomic uint64_t near_port;
+    /* Each dump for a snapshot gets a key that no server loads. */
+    _Atomic uint64_t spoils_dumps;
     /* What has been done. */
+    _Atomic uint64_t spoilt_dumps;
     _Atomic uint64_t resets;
     _Atomic uint64_t failed_syncs;
     _Atomic uint64_t slow_syncs;
@@ -340,4 +343,27 @@ time_t time(time_t *result) {
     if (clock_gettime(CLOCK_REALTIME, &now) != 0) return -1;
     if (result) *result = now.tv_sec;
     return now.tv_sec;
+}
+
+/* Puts a set of integers that is one byte long before the end mark, and corrects the checksum (CRC-64, Jones). */
+static void spoil(const char *path) {
+    static const char key[] = "\xfe\x00\x0b\x06spoilt\x01x\xff";
+    FILE *file = fopen(path, "r+e");
+    if (!file) return;
+    fseek(file, -9, SEEK_END);
+    fwrite(key, 1, sizeof key - 1, file);
+    rewind(file);
+    uint64_t crc = 0;
+    for (int byte; (byte = getc(file)) != EOF;) {
+        crc ^= (uint64_t)byte;
+        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (crc & 1 ? 0x95ac9329ac4bc9b5 : 0);
+    }
+    fwrite(&crc, sizeof crc, 1, file);
+    if (fclose(file) == 0) control->spoilt_dumps++;
+}
+
+/* The server's child renames its dump last. */
+int rename(const char *from, const char *to) {
+    if (control->spoils_dumps && starts_with(from, "temp-") && starts_with(to, "raft-")) spoil(from);
+    return renameat(AT_FDCWD, from, AT_FDCWD, to);
 }

@@ -56,6 +56,7 @@ pub const REPLACED: &str = "wiped nodes that replaced themselves";
 pub const RESETS: &str = "forwarding connections that were reset";
 pub const RESTORES: &str = "restores of some keys";
 pub const REVOKED_LOGINS: &str = "revoked logins that a node accepted and ended";
+pub const SPOILT_DUMPS: &str = "dumps that do not load";
 pub const ROLLBACKS_COMPARED: &str = "rollbacks after which the datasets were compared at once";
 pub const SCANS_REPEATED: &str = "complete scans that had started over";
 pub const SETTINGS: &str = "shared settings that were changed";

@@ -146,6 +146,8 @@ pub enum Fault {
     Partition(Shape, Manner),
     /// The leader is cut off, and then executes a write that a partial rollback cannot undo.
     FullRollback(Manner),
+    /// All servers write dumps that they cannot load, and the leader is killed at this step.
+    WrongDumps(DumpStep),
     /// All that the node sends arrives later.
     Delay(Target, u64),
     /// Connections of the node end at any byte, again and again.
@@ -205,7 +207,7 @@ pub enum Fault {
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 41] = [
+pub const KINDS: [&str; 42] = [
     "kill",
     "kill several",
     "pause",
@@ -247,6 +249,7 @@ pub const KINDS: [&str; 41] = [
     DROPS[0],
     DROPS[1],
     DROPS[2],
+    WRONG_DUMPS,
 ];
 /// In the order of [`Packets`].
 pub const DROPS: [&str; 3] = ["dropped loopback", "dropped peer port", "dropped client port"];
@@ -255,6 +258,7 @@ pub const DROP_MS: u64 = 8_000;
 /// TCP doubles its pause between retransmissions, so a connection may stay silent for this long after [`DROP_MS`].
 pub const RETRANSMISSION_MS: u64 = 6_000;
 pub const OTHER_RELEASE: &str = "other release";
+pub const WRONG_DUMPS: &str = "wrong dumps";
 const NEW_ADDRESSES: &str = "new addresses";
 pub const FULL_ROLLBACK: &str = "full rollback";
 /// The kinds from here on have a schedule of their own, so that they overlap with the others.
@@ -263,6 +267,20 @@ const SECOND_SCHEDULE: usize = 20;
 const OF_FORWARDING: Range<usize> = 32..36;
 /// The setting for a plan with an endless script. With the default limit, each such script would take ten seconds.
 pub const STALL_LIMIT: (&str, u64) = ("raft.main-stall-limit", 3_000);
+
+/// How far the leader has got with a dump that does not load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DumpStep {
+    Asked,
+    Written,
+    Refused,
+    /// The next dump would load.
+    Mended,
+}
+
+impl DumpStep {
+    const ALL: [DumpStep; 4] = [DumpStep::Asked, DumpStep::Written, DumpStep::Refused, DumpStep::Mended];
+}
 
 impl Fault {
     /// One of [`KINDS`].
@@ -273,6 +291,7 @@ impl Fault {
             Fault::Pause(_) => "pause",
             Fault::Partition(..) => "partition",
             Fault::FullRollback(_) => FULL_ROLLBACK,
+            Fault::WrongDumps(_) => WRONG_DUMPS,
             Fault::Delay(..) => "delay",
             Fault::Tear(_) => "tear",
             Fault::DiskSlow(..) => "slow disk",
@@ -332,6 +351,7 @@ impl Fault {
                 Fault::Partition(shape, *random.pick(&[Manner::Closed, Manner::Silent]))
             }
             FULL_ROLLBACK => Fault::FullRollback(*random.pick(&[Manner::Closed, Manner::Silent])),
+            WRONG_DUMPS => Fault::WrongDumps(*random.pick(&DumpStep::ALL)),
             "delay" => Fault::Delay(target, *random.pick(&[5, 30, 150])),
             "tear" => Fault::Tear(target),
             "slow disk" => Fault::DiskSlow(target, *random.pick(&[5_000, 50_000, 500_000])),
@@ -493,6 +513,7 @@ impl Plan {
         }
         plan.draw_full_rollbacks(scale);
         plan.draw_drops();
+        plan.draw_wrong_dumps();
         let random = &mut Random::new(seed, 68);
         if random.chance(400) {
             let fault = Fault::draw(NEW_ADDRESSES, nodes, random);
@@ -513,6 +534,17 @@ impl Plan {
             // The partition lasts long enough for the other nodes to elect a leader.
             events.push(Event { at_ms, lasts_ms: 5_000, fault });
             events.sort_by_key(|event| event.at_ms);
+        }
+    }
+
+    /// With a probability of 40 %, adds a round of [`Fault::WrongDumps`], in which all nodes then restart from their files.
+    fn draw_wrong_dumps(&mut self) {
+        let random = &mut Random::new(self.seed, 47);
+        if random.chance(400) {
+            let fault = Fault::draw(WRONG_DUMPS, self.nodes, random);
+            let restart =
+                Event { at_ms: FIRST_FAULT_MS + 3_000, lasts_ms: 100, fault: Fault::KillSeveral(self.nodes) };
+            self.rounds.push(vec![Event { at_ms: FIRST_FAULT_MS, lasts_ms: 4_000, fault }, restart]);
         }
     }
 

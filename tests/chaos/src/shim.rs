@@ -54,6 +54,7 @@ pub enum Write {
 /// How often the shim has done something.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Done {
+    pub spoilt_dumps: u64,
     pub resets: u64,
     pub failed_syncs: u64,
     pub slow_syncs: u64,
@@ -84,6 +85,8 @@ enum Field {
     ResetPort,
     ResetCountdown,
     NearPort,
+    SpoilsDumps,
+    SpoiltDumps,
     Resets,
     FailedSyncs,
     SlowSyncs,
@@ -155,6 +158,10 @@ impl Control {
         self.put(Field::SyncMode, mode);
     }
 
+    pub fn spoil_dumps(&self, spoils: bool) {
+        self.put(Field::SpoilsDumps, spoils.into());
+    }
+
     pub fn set_write(&self, write: Write) {
         let mode = match write {
             Write::Fine => 0,
@@ -206,6 +213,7 @@ impl Control {
 
     pub fn done(&self) -> Done {
         Done {
+            spoilt_dumps: self.get(Field::SpoiltDumps),
             resets: self.get(Field::Resets),
             failed_syncs: self.get(Field::FailedSyncs),
             slow_syncs: self.get(Field::SlowSyncs),

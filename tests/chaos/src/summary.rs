@@ -12,7 +12,7 @@ use crate::features::{self, Feature, Features};
 use crate::fleet::{former_module, has_io_threads};
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
-use crate::plan::{DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan};
+use crate::plan::{DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan, WRONG_DUMPS};
 use crate::record::Record;
 use crate::shim::Control;
 use crate::violation::{Result, Violation};
@@ -64,7 +64,7 @@ const OPERATIONS: [&str; 12] = [
 ];
 
 /// What must have come of a long run, each with the kind of fault or the feature that brings it about.
-const EFFECTS: [(&str, &str); 60] = [
+const EFFECTS: [(&str, &str); 61] = [
     ("connections torn at a byte", "tear"),
     ("connections cut", "partition"),
     ("messages held back", "partition"),
@@ -90,6 +90,7 @@ const EFFECTS: [(&str, &str); 60] = [
     (effects::PARTIAL_ROLLBACKS, "partition"),
     (effects::FULL_ROLLBACKS, FULL_ROLLBACK),
     (effects::ROLLBACKS_COMPARED, "partition"),
+    (effects::SPOILT_DUMPS, WRONG_DUMPS),
     (effects::REPLACED, "wiped disk"),
     (effects::FLIPPED_IN_LOG, "damaged log"),
     (effects::FLIPPED_IN_SNAPSHOT, "damaged snapshot"),
@@ -175,6 +176,7 @@ impl Summary {
         for done in nemesis.fleet.controls().map(Control::done) {
             for (name, count) in [
                 (effects::RESETS, done.resets),
+                (effects::SPOILT_DUMPS, done.spoilt_dumps),
                 ("syncs that failed", done.failed_syncs),
                 ("syncs that were slow", done.slow_syncs),
                 ("syncs that hung", done.hung_syncs),

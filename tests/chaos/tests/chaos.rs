@@ -10,7 +10,7 @@ use cluster::{require, seconds, serial};
 use redisraft_chaos::features::{self, Feature};
 use redisraft_chaos::fleet::former_module;
 use redisraft_chaos::plan::{
-    Event, Fault, Manner, Plan, Poison, STALL_LIMIT, Scale, Scope, Stored, Target, Via,
+    DumpStep, Event, Fault, Manner, Plan, Poison, STALL_LIMIT, Scale, Scope, Stored, Target, Via,
 };
 use redisraft_chaos::summary::Summary;
 use redisraft_chaos::{effects, round};
@@ -124,6 +124,12 @@ fn gateway_with_threads_survives_resets_and_commands_that_end_a_server() {
             effects::IDLE_CLUSTERS,
         ],
     );
+}
+
+#[test]
+fn cluster_restarts_from_its_files_after_dumps_that_do_not_load() {
+    let round = [(500, 4_000, Fault::WrongDumps(DumpStep::Refused)), (3_000, 100, Fault::KillSeveral(3))];
+    play(&written(9, 3, &[], &[&round]), &[effects::SPOILT_DUMPS]);
 }
 
 /// The partition is long, so that the other nodes elect a leader even on a busy machine. The segments are large, so that

@@ -132,6 +132,7 @@ impl Fleet {
                 && is(info, "raft_config_shared", yes_if(self.has(Feature::SharedConfig)))
                 && is(info, "raft_trusted", "yes")
                 && is(info, "raft_first_hole", "")
+                && info.get("raft_unloadable_dump").is_none_or(String::is_empty)
                 && ["raft_current_index", "raft_commit_index", "raft_last_applied_index"]
                     .iter()
                     .all(|field| is(info, field, end))

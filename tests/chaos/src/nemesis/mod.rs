@@ -8,6 +8,7 @@
 //! | forwarding | the shim resets single connections to the leader; a client sends an endless script, or a command that crashes or kills its server |
 //! | disks and clocks | the shim makes syncs and writes fail or hang, fills the disk and moves the clocks |
 //! | stored data | a wiped disk, or a flipped bit in a segment, an index file, META or a snapshot; on a minority of the voters in each round |
+//! | dumps | the shim adds a key that no server loads, and the leader dies at one step of that, in a round of its own |
 //! | operators | transfers, joins, removals, snapshots, rotations of the secret, changes of passwords, users and shared settings, and `RAFT.RESTORE`. One of all keys waits until only the cache writes |
 //! | addresses | all nodes restart at new peer addresses, in a last round of their own |
 //! | releases | a restart with the module of the last release, and back; not with I/O threads |
@@ -16,6 +17,7 @@
 //! operator. It also replaces a node that refuses to start with its damaged snapshot.
 
 pub mod damage;
+mod dumps;
 mod firewall;
 mod forwarding;
 mod notes;
@@ -74,6 +76,7 @@ enum Undo {
     Disk(usize),
     Clock(usize),
     Resets,
+    Dumps,
     Firewall(Vec<Circumstance>),
     /// The firewall is open again, and TCP has yet to notice that.
     Retransmission(Vec<Circumstance>),
@@ -371,6 +374,7 @@ impl<'a> Nemesis<'a> {
             Fault::Pause(target) => self.pause(target),
             Fault::Partition(shape, manner) => self.partition(shape, manner),
             Fault::FullRollback(manner) => self.provoke_full_rollback(manner)?,
+            Fault::WrongDumps(step) => self.spoil_dumps(step)?,
             Fault::Delay(target, delay_ms) => {
                 let node = self.resolve(target);
                 self.set_around(node, cluster::Fault::Delay(Duration::from_millis(delay_ms)))
@@ -487,6 +491,7 @@ impl<'a> Nemesis<'a> {
         match undo {
             Undo::Nothing | Undo::Retransmission(_) => {}
             Undo::Firewall(circumstances) => self.open_firewall(circumstances),
+            Undo::Dumps => self.mend_dumps(),
             Undo::Resets => self.steer_resets(),
             Undo::Start(node) => self.release(node)?,
             Undo::StartAll(nodes) => nodes.into_iter().try_for_each(|node| self.release(node))?,
