@@ -328,8 +328,11 @@ impl Node {
         let (leads, is_stuck) = (self.raft.role() == Role::Leader, self.is_stuck(now_us));
         self.leadership.handover.observe(is_stuck, now_us);
         // A server that is not given its snapshot will not get ready.
-        let limit_us =
-            if self.snapshots.unloadable.holds_load() { 0 } else { self.settings.server_timeout_us() };
+        let limit_us = if self.snapshots.unloadable.holds_load() {
+            self.settings.request_timeout_ms * 1000
+        } else {
+            self.settings.server_timeout_us()
+        };
         let is_idle = leads && !self.server.serves();
         // A promotion is waited for, as it ends within moments.
         let replacement =
