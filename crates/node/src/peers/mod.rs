@@ -518,7 +518,9 @@ impl Node {
     }
 
     fn has_child(&self) -> bool {
-        self.snapshots.has_child() || self.repair.datasets.is_computing()
+        self.snapshots.has_child()
+            || self.repair.datasets.is_computing()
+            || self.repair.datasets.replaced.has_child()
     }
 
     fn forks_view<W: World>(&self, world: &mut W) -> forks::View {

@@ -216,7 +216,7 @@ impl Comparisons {
     pub fn feed_replaced(&mut self) {
         self.own = None;
         self.slices.follower.feed_replaced();
-        if !matches!(self.replaced, Replaced::Due { .. }) {
+        if self.replaced.has_child() {
             self.replaced.fail("the server's link to the module has ended");
         }
     }
@@ -682,10 +682,7 @@ impl Node {
 
     /// Has the server dump a dataset that has lost a comparison.
     fn keep_replaced<W: World>(&mut self, world: &mut W, now_us: u64) {
-        if !self.repair.datasets.replaced.is_due(now_us)
-            || self.snapshots.has_child()
-            || self.repair.datasets.is_computing()
-        {
+        if !self.repair.datasets.replaced.is_due(now_us) || !self.may_fork(world) {
             return;
         }
         if let Some(feed) = self.server.feed_for_fork() {

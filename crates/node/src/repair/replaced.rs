@@ -16,7 +16,7 @@ pub(crate) fn replaced_name(cluster_id: &str, id: NodeId) -> String {
 pub(crate) enum Replaced {
     #[default]
     Idle,
-    /// The server is told to dump as soon as it can fork. If it cannot by this time, the dataset is not kept.
+    /// The server is told to dump at its turn to fork. If it cannot by this time, the dataset is not kept.
     Due {
         until_us: u64,
     },
@@ -45,9 +45,13 @@ impl Replaced {
     /// Whether the server is to dump now, if it can.
     pub fn is_due(&mut self, now_us: u64) -> bool {
         if matches!(*self, Replaced::Due { until_us } if now_us >= until_us) {
-            self.fail("the server could not fork in time");
+            self.fail("the server did not get its turn to fork in time");
         }
         matches!(self, Replaced::Due { .. })
+    }
+
+    pub fn has_child(&self) -> bool {
+        matches!(self, Replaced::Dumping { .. } | Replaced::Erased { .. })
     }
 
     pub fn awaits(&self, attempt: u64) -> bool {
