@@ -2,10 +2,12 @@
 //! the few numbers that change with every executed batch are atomics. A queue wakes its receiver at most once until it
 //! is drained. Neither thread waits for the other, except before a fork and at shutdown.
 
+mod answer;
 pub mod backups;
 pub mod changes;
 pub mod findings;
 pub mod group_messages;
+mod mailbox;
 pub mod meters;
 pub mod pairing;
 pub mod receipts;
@@ -24,13 +26,14 @@ use crate::server::capabilities::Capabilities;
 use crate::settings::Settings;
 use crate::shared_config::{Edit, FromServer, ToServer};
 use crate::status::Status;
+pub use answer::Answer;
+use mailbox::Mailbox;
 use redisraft_consensus::{Index, NodeId, Position};
 use redisraft_net::{Encryption, Forward, Forwarded, PeerIdentity};
-use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Numbers the periods in which the local server is a master, from 1 in each process; 0 means none. An epoch is not a
 /// Raft term: a leader that loses its local stream closes its gate, rebuilds its dataset, and opens again in that term.
@@ -395,44 +398,6 @@ pub const LEADS_ON: &str = "; this node leads on";
 /// Takes a committed entry that may hold messages for other groups. The raft thread calls it, so it must not block.
 pub type Relay = Box<dyn Fn(bytes::Bytes) + Send + Sync>;
 
-/// Answer to an administrator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Ok,
-    /// Success, with a description of the result.
-    Text(String),
-    /// Success, with the number of users that were deleted.
-    Count(u64),
-    Created {
-        cluster_id: String,
-    },
-    Added {
-        id: NodeId,
-        cluster_id: String,
-        secret: Vec<u8>,
-        members: Vec<u8>,
-    },
-    /// The request must go to the leader at `address`.
-    Moved {
-        address: String,
-    },
-    NoLeader,
-    /// The request was not carried out, for this reason.
-    Refused(String),
-    /// The change was not made, as its user has other rights than were checked. The server has those now.
-    Outdated,
-    /// Leadership was lost while node `id` was being added or removed, so the outcome is unknown.
-    Unknown {
-        id: NodeId,
-    },
-    /// The request was not begun, because the server loads a dataset. `leader` is the address of another node that leads.
-    Loading {
-        leader: Option<String>,
-    },
-    /// The client waits no longer. The request goes on.
-    TimedOut,
-}
-
 /// The verdict of `frontend/gate/self_test.rs`. The server is promoted only after it has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SelfTest {
@@ -450,40 +415,6 @@ impl std::fmt::Display for SelfTest {
             SelfTest::Passed(details) => write!(formatter, "passed {details}"),
             SelfTest::Failed(details) => write!(formatter, "failed {details}"),
         }
-    }
-}
-
-/// A queue that wakes its receiver at most once between two drains.
-struct Mailbox<T> {
-    items: Mutex<VecDeque<T>>,
-    awake: AtomicBool,
-}
-
-impl<T> Mailbox<T> {
-    fn new() -> Mailbox<T> {
-        Mailbox { items: Mutex::new(VecDeque::new()), awake: AtomicBool::new(false) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<T>> {
-        self.items.lock().expect("no holder of this lock can panic")
-    }
-
-    fn push(&self, item: T) {
-        self.lock().push_back(item);
-    }
-
-    /// True when the caller has to wake the receiver.
-    fn must_wake(&self) -> bool {
-        !self.awake.swap(true, Ordering::SeqCst)
-    }
-
-    /// Called before the receiver drains the queue, so that any later message wakes it again.
-    fn taking(&self) {
-        self.awake.store(false, Ordering::SeqCst);
-    }
-
-    fn take(&self, into: &mut Vec<T>) {
-        into.extend(self.lock().drain(..));
     }
 }
 
