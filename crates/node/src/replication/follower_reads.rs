@@ -188,6 +188,7 @@ impl Node {
     pub(crate) fn pump_follower_reads<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.send_read_indexes(world)?;
         if self.repair.datasets.differs() {
+            self.server.follower_reads.requests.give_up();
             return Ok(()); // reads wait for a correct dataset
         }
         match self.next_request(world) {
