@@ -150,6 +150,7 @@ tests:
     input_series:
       - {series: 'redis_cluster_raft_corrupt_entries{job="redis-raft", instance="a"}', values: 0x40 1x50}
       - {series: 'redis_cluster_raft_unloadable_dump{job="redis-raft", instance="a"}', values: 0x40 1x50}
+      - {series: 'redis_cluster_raft_open_losses{job="redis-raft", instance="a"}', values: 0x40 1x50}
       - {series: 'redis_cluster_raft_dataset_differs{job="redis-raft", instance="a"}', values: 0x40 1x50}
       - {series: 'redis_cluster_raft_duplicate_id{job="redis-raft", instance="a"}', values: 0x40 1x50}
     promql_expr_test:
@@ -159,6 +160,7 @@ tests:
           - {labels: '{alertname="RaftDumpDoesNotLoad"}', value: 1}
           - {labels: '{alertname="RaftLogDamaged"}', value: 1}
           - {labels: '{alertname="RaftDatasetDiffers"}', value: 1}
+          - {labels: '{alertname="RaftWriteLost"}', value: 1}
           - {labels: '{alertname="RaftDuplicateId"}', value: 1}
   - name: a fresh node is no second cluster
     interval: 1m

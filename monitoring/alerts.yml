@@ -135,6 +135,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk has returned damaged entries since the node started. Replace the disk.
+      - alert: RaftWriteLost
+        expr: >-
+          max by (job) (redis_cluster_raft_open_losses) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: No node could execute an answered write. RAFT.STATUS names the keys.
       - alert: RaftDatasetDiffers
         expr: >-
           redis_cluster_raft_dataset_differs == 1 or redis_cluster_raft_digest_different_nodes > 0

@@ -4,6 +4,8 @@ use crate::Seeds;
 use crate::input::{self, Input};
 use crate::memory::within;
 use redisraft_frontend::replay::append_only::Replay;
+use redisraft_model::dataset::failures::Note;
+use redisraft_model::records::failures::Record;
 use redisraft_model::records::implicit_deletions::Cause;
 use redisraft_model::records::receipts::{Scanner, effects_length, is_control_record};
 use redisraft_net::{Aside, BatchName, Delimiter, Endorsement, Framing, Tag};
@@ -32,7 +34,7 @@ pub fn check(data: &[u8]) {
             let length = usize::from(input.u8());
             pattern(input.bytes(length), input.rest());
         }
-        _ => [payload, rewritten, receipts].iter().for_each(|check| check(input.rest())),
+        _ => [payload, rewritten, receipts, failures].iter().for_each(|check| check(input.rest())),
     });
 }
 
@@ -48,6 +50,18 @@ fn payload(bytes: &[u8]) {
     match damage(&walk) {
         Some(reason) => assert!(walk.position() == passed && reason.len() < 300),
         None => assert_eq!(passed, bytes.len()),
+    }
+}
+
+/// The records and the notes of failed commands are read back.
+fn failures(bytes: &[u8]) {
+    let mut control_record = Vec::new();
+    encode_command(&mut control_record, &[&b"PING"[..], &[b"raft failure ", bytes].concat()]);
+    for record in [bytes, &control_record].into_iter().filter_map(Record::decode) {
+        assert_eq!(Record::decode(&record.encode()), Some(record));
+    }
+    for note in String::from_utf8_lossy(bytes).lines().filter_map(Note::parse) {
+        assert_eq!(Note::parse(note.to_string().trim()), Some(note));
     }
 }
 
@@ -98,15 +112,15 @@ fn rewritten(bytes: &[u8]) {
     keeps_the_others(&logged, &file, 0);
 
     let (mut feed, mut fed) = (Feed::new(b"token".into(), "id".into(), 0, 1), Vec::new());
-    feed.begin_chunk(vec![payload.into()], 1, true);
+    feed.begin_chunk(vec![(1, payload.into())], 1, true, &[]);
     while !feed.is_between_chunks() {
-        fed.extend(feed.go_on(&Default::default()).concat());
+        fed.extend(feed.go_on().concat());
     }
     let (deletions, others): (Vec<_>, Vec<_>) =
         logged.into_iter().partition(|words| words.len() > 1 && Cause::of(words[0], 0).is_some());
     keeps_the_others(&others, &fed, 1);
     let fed = input::commands(&fed);
-    assert!(fed.iter().rev().skip(1).all(|words| words[0] == b"token"));
+    assert!(fed.iter().rev().skip(1).all(|words| words[0].starts_with(b"token")));
 
     // Deletions with a cause are merged, and each keeps its spelling.
     let mut announced = fed.iter().flat_map(|words| match &words[..] {

@@ -13,9 +13,9 @@ use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
 use redisraft_net::OutFrame;
 use redisraft_net::fuzz::{received, sent};
 use redisraft_node::frames::{
-    ComparisonFrame, Encoded, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence,
-    PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame, SliceId,
-    SnapshotFrame, WireError, entry_meta,
+    ComparisonFrame, Encoded, EntryFrame, FailureFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata,
+    Presence, PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame,
+    SliceId, SnapshotFrame, WireError, entry_meta,
 };
 use redisraft_resp::{Limits, parse_command};
 use redisraft_storage::log::{Entry, Kind, Secrets};
@@ -169,6 +169,10 @@ pub fn seeds() -> Seeds {
         KeyState { key: Key { database: 1, name: b"k".into() }, dump: Some(b"v".into()), expiry_ms: 5 };
     let frames = [
         ("states", Frame::Rollback(RollbackFrame::States { at: position, states: vec![state] })),
+        (
+            "failure",
+            Frame::Failure(FailureFrame::Keys { keys: vec![Key { database: 1, name: b"k".to_vec() }] }),
+        ),
         ("slice", Frame::Slices(slice)),
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
         ("order", Frame::Rotation(order)),

@@ -18,12 +18,13 @@ use crate::redis::sys::callbacks::commands::{
     KeyUse, categorize, create, create_in, declare_keys_after, declare_unknown_keys,
 };
 use crate::redis::sys::internals::sender;
+use crate::redis::sys::process::crash_note;
 use redisraft_admin::watch;
 use redisraft_frontend::clients::reserved_connections;
 use redisraft_frontend::gate::self_test::Step;
 use redisraft_introspection::help;
 use redisraft_introspection::info::to_text;
-use redisraft_model::bridge::{AdminRequest, ToNode};
+use redisraft_model::bridge::AdminRequest;
 use redisraft_model::dataset::slices::Order;
 use redisraft_model::replies::errors::GATEWAY;
 use redisraft_restore::auth::KEYS_FOLLOW;
@@ -149,6 +150,11 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     create_in(ctx, [effect::NAME, c"DENYOOM"], c"write deny-oom no-monitor no-slowlog", of_script)
 }
 
+/// Why the feed's reads, dumps and digests must not use the dataset, if they must not.
+fn doubt() -> Option<&'static str> {
+    get().filter.feed_errors.is_in_doubt().then_some("the dataset does not match the log")
+}
+
 /// What the feed, the capture link and other nodes send.
 fn for_links(ctx: &Ctx) -> Result<(), String> {
     create_in(
@@ -158,29 +164,29 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         effect::try_command,
     )?;
     let flags = c"allow-stale allow-loading deny-script no-monitor no-slowlog";
-    create_in(ctx, [effect::NAME, c"ERRORS"], flags, |ctx, words| {
-        effect::errors_command(ctx, &get().filter.feed_errors, words)
-    })?;
+    for word in [c"ERRORS", c"SKIPPED"] {
+        create_in(ctx, [effect::NAME, word], flags, |ctx, words| {
+            effect::errors_command(ctx, &get().filter.feed_errors, words)
+        })?;
+    }
     create_in(ctx, [effect::NAME, c"LAPSE"], flags, implicit_deletions::deletion_command)?;
-    of_the_feed(ctx, c"RAFT.APPLIED", |ctx, index, _| {
-        let state = get();
+    of_the_feed(ctx, c"RAFT.APPLIED", |ctx, index, rest| {
+        let (state, settled) = (get(), rest.first().and_then(|word| word.parse()));
+        crash_note::set_running(None);
         sender::learn(ctx.client_id());
         state.serving.roles.has_dataset();
         slots::read_if_stale(state.serving);
-        if state.filter.feed_errors.check(ctx, || state.serving.bridge.status().is_voting()) {
-            state.serving.bridge.tell_raft(ToNode::NotExecuted { through: index });
-        } else if !state.filter.feed_errors.are_met() {
-            state.serving.bridge.set_applied(index);
+        if state.filter.feed_errors.applied(ctx, &state.serving.bridge, index, settled) {
             state.serving.follower_reads.feed_is_between_entries();
         }
     })?;
     of_the_feed(ctx, c"RAFT.READ", |ctx, through, _| {
-        if !get().filter.feed_errors.are_met() {
+        if doubt().is_none() {
             follower_reads::execute_through(ctx, get().serving, through);
         }
     })?;
     of_the_feed(ctx, c"RAFT.SNAPSHOT", |ctx, attempt, rest| {
-        let blocker = get().filter.feed_errors.are_met().then_some("the dataset does not match the log");
+        let blocker = doubt();
         let blocker = blocker.or(rest.is_empty().then_some("no file is named"));
         get().admin.saver.begin(
             ctx,
@@ -191,11 +197,10 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
     })?;
     of_the_feed(ctx, c"RAFT.DIGEST", |ctx, attempt, rest| {
         let Some(slice) = rest.first() else {
-            get().digester.begin(ctx, attempt, None);
+            get().digester.begin(ctx, attempt, doubt());
             return;
         };
-        let order =
-            (!get().filter.feed_errors.are_met()).then(|| Order::Given(slice.bytes().to_vec().into()));
+        let order = (doubt().is_none()).then(|| Order::Given(slice.bytes().to_vec().into()));
         get().digester.slicer.read(ctx, attempt, order);
         ctx.redact(2);
     })?;

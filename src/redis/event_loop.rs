@@ -2,7 +2,7 @@
 
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{audit, group_users, logins, parting, restoring};
+use crate::redis::admin::{audit, group_users, logins, parting, restoring, states};
 use crate::redis::clients::{
     description, forwarding, gateway, idle, listeners, long_replies, registry, reserved_connections,
     send_away, slots, tracking,
@@ -10,7 +10,7 @@ use crate::redis::clients::{
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
-use crate::redis::dataset::{implicit_deletions, rollback};
+use crate::redis::dataset::{failures, implicit_deletions, rollback};
 use crate::redis::host::Host;
 use crate::redis::introspection::{health, topology};
 use crate::redis::main_thread::{self, MainThread};
@@ -18,7 +18,7 @@ use crate::redis::sys::api::{Ctx, logger, timers};
 use crate::redis::sys::callbacks::events::Event;
 use crate::redis::sys::internals::{sender, thread_reads, unparsed_input};
 use crate::redis::sys::output;
-use crate::redis::sys::process::signals;
+use crate::redis::sys::process::{crash_note, signals};
 use redisraft_frontend::keyspace::key_states;
 use redisraft_model::bridge::{REPORT_CONNECTION, ToLinks, ToMain, ToRuntime};
 use redisraft_model::settings::Settings;
@@ -31,6 +31,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
     if matches!(event, Event::AfterSleep | Event::BeforeSleep) {
         halt::pass(); // another thread may have crashed
         output::poison::set_running(None);
+        crash_note::set_running(None);
     }
     match event {
         Event::AfterSleep => begin_turn(ctx, state),
@@ -71,6 +72,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.serving.table.replace(table);
             state.serving.description.modules_changed();
             rollback::examine(ctx, state.serving);
+            failures::examine(ctx, state.serving);
         }
         Event::ConfigChanged(names) => {
             let is_local = state.admin.sharing.settings_changed(names);
@@ -149,6 +151,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             let server = ThisServer { ctx, state: state.admin };
             key_states::read_now(&server, attempt, keys, &state.serving.bridge)
         }
+        ToMain::LogStates { epoch, keys } => states::log(ctx, state.admin, epoch, keys),
         ToMain::RolledBack { keys } => rollback::signal_modified(ctx, &keys),
         ToMain::Slice { epoch, attempt, order } => state.digester.slicer.ask(epoch, attempt, *order),
         ToMain::Seal { attempt } => {

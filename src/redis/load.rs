@@ -20,7 +20,7 @@ use crate::redis::sys::api::{Ctx, Str, info, logger};
 use crate::redis::sys::callbacks::{self, events};
 use crate::redis::sys::internals::{self, client_flags, idle_time, marks, symbols};
 use crate::redis::sys::output;
-use crate::redis::sys::process::{self, child, crash, forks, signals};
+use crate::redis::sys::process::{self, child, crash, crash_note, forks, signals};
 use crate::redis::{commands, event_loop};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use redisraft_admin::bootstrap::{Traces, VoteFile};
@@ -155,7 +155,8 @@ fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, St
         restored_config: existing_data::shared_config(ctx)?,
         server_in_tls: plain.is_none(),
         capture_secret: random_hex()?,
-        feed_token: random_hex()?.into_bytes(),
+        // With its span the token is still short enough for the server to keep it in one allocation.
+        feed_token: random_hex()?.as_bytes()[..24].into(),
     })
 }
 
@@ -323,6 +324,9 @@ fn start(
     child::install();
     forks::install(bridge.clone());
     crash::install();
+    if setup.settings.persist {
+        crash_note::write_into(&setup.log_directory);
+    }
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx);
     admin.seeds.start(ctx, admin, &module_settings::current());

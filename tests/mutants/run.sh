@@ -34,7 +34,7 @@ fits() {
 # The invariants in the headers of the sources, the steps of "Order of writes" (W), and the checks of the handshake (H).
 promises() {
     {
-        grep -rh '^//!' "$root/src" "$root/crates" | grep -Eow '[ABCDFGIKLNPRSTVE][0-9]+'
+        grep -rh '^//!' "$root/src" "$root/crates" | grep -Eow '[ABCDFGIJKLNPRSTVE][0-9]+'
         sed -n '/^## Order of writes/,/^## /s/^\([0-9]\+\)\. .*/W\1/p' "$root/docs/internals/log-format.md"
         grep -Eow 'H[0-9]+' "$root/docs/internals/architecture.md"
     } | sort -u

@@ -109,9 +109,7 @@ fn a_node_with_too_few_databases_is_refused_and_if_forced_gets_no_vote() {
     let mut connection = node.connect();
     assert!(connection.run("SELECT 20").is_ok());
     assert_eq!(connection.run("RAFT.DEBUG EXEC GET a").text(), "1");
-    wait_for("the server to treat such an error as a voter does", PATIENCE, || {
-        connection.run("CONFIG GET propagation-error-behavior").text().ends_with("panic-on-replicas")
-    });
+    assert_eq!(field(&node, "raft_failed_commands"), "0");
     write(&leader, "SET c 1");
 }
 
@@ -127,7 +125,7 @@ fn an_older_server_that_meets_a_command_it_does_not_know_gets_no_vote() {
     let node = started(Some(older), "");
     assert!(join(&node, &leader, "").is_ok(), "what it cannot execute shows when it does");
     let (_, told) = wait_troubled(&node, &leader);
-    assert!(told.contains("version of the others"), "{told}");
+    assert!(told.contains("HPEXPIREAT") && told.contains("modules and version"), "{told}");
     write(&leader, "SET b 1");
     remove(&node, &leader);
     let right = started(Some(newer), "");

@@ -143,10 +143,7 @@ fn a_command_that_was_answered_with_an_error_ends_no_node_and_costs_no_vote() {
         assert!(!connection.run(line).is_error(""));
     }
     cluster.wait_converged();
-    // An error of the server's own commands still ends a follower.
-    let behaviour =
-        || cluster.connect(follower).run("CONFIG GET propagation-error-behavior").array()[1].text();
-    wait_for("errors to count again", PATIENCE, || behaviour() == "panic-on-replicas");
+    assert_eq!(cluster.number(follower, "raft_failed_commands"), 0, "the leader has had these errors too");
     assert_one_result(&mut cluster, &["filter"]);
     let joined = cluster.grow();
     let leader = cluster.leader();

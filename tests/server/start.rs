@@ -333,7 +333,7 @@ fn until_served(mut connection: Connection, pipeline: &[u8], length: usize) -> R
 
 /// Its own settings can keep a server from executing what the log says. It must not go on with another dataset.
 #[test]
-fn a_server_that_cannot_execute_the_log_ends_and_says_what_to_do() {
+fn a_server_that_lacks_a_database_of_its_log_does_not_serve_and_says_what_to_do() {
     let _serial = serial(seconds(60));
     let home = tempfile::tempdir().expect("a temporary directory");
     let setup = Setup::with_module().directory(home.path());
@@ -346,10 +346,14 @@ fn a_server_that_cannot_execute_the_log_ends_and_says_what_to_do() {
         assert!(connection.run(line).is_ok(), "{line}");
     }
     server.kill();
-    let mut server = Server::spawn(setup.clone());
-    server.wait_exit();
-    let text = server.log_text();
-    assert!(text.contains("start it with the settings, modules and version of the others"), "{text}");
+    let mut server = Server::start(setup.clone());
+    crate::advice::wait_reply(
+        &server,
+        "RAFT.HEALTH",
+        "lacks a database. Start it with the settings, modules and version",
+    );
+    assert!(server.connect().run("GET base").is_error(""));
+    server.kill();
     let mut server = Server::start(more_databases);
     server.wait_leading();
     let mut connection = server.connect();

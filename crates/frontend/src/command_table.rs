@@ -8,8 +8,9 @@
 use crate::clients::workers::takes_job;
 use crate::command_names::CommandNames;
 use crate::gate::{Shows, exemptions};
+use crate::replay::feed_errors::Fed;
 use crate::replay::field_expiry::lets_fields_expire;
-use crate::replay::modules::{Care, Fed};
+use crate::replay::modules::Care;
 use crate::replay::results;
 use crate::scripts;
 use crate::slots::rules::Rule;
@@ -340,12 +341,10 @@ impl CommandTable {
     pub fn fed(&self, name: &[u8]) -> Fed {
         // Redis 8 does not list the internal forms that Search replicates, such as `_FT.CREATE`.
         let entry = self.entries.get(name).or_else(|| self.entries.get(name.strip_prefix(b"_")?));
-        let is_own = || name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"raft."));
         match entry.map(|entry| &entry.known) {
             None => Fed::Unknown,
             Some(Known { step: Step::Multi, .. }) => Fed::Multi,
             Some(Known { step: Step::Exec, .. }) => Fed::Exec,
-            Some(known) if known.is_foreign && !is_own() => Fed::OfAnotherModule,
             Some(_) => Fed::Other,
         }
     }

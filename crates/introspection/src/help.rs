@@ -31,6 +31,10 @@ pub const COMMANDS: &[(&str, &str)] = &[
         "RAFT.CLUSTER RELOCATE [host:port ..] [FORCE]",
         "Confirm that all members have new addresses; by default raft.seeds.",
     ),
+    (
+        "RAFT.CLUSTER ACKNOWLEDGE loss",
+        "Say that a loss which RAFT.STATUS reports, and each earlier one, has been seen.",
+    ),
     ("RAFT.NODE REMOVE node [DRYRUN]", "Remove a member. DRYRUN: only tell what would be left."),
     (
         "RAFT.NODE ADD id host:port [peer host:port]",

@@ -30,8 +30,8 @@
 //! `model/bridge`, `frames/` and the plain types that they carry import none of these components.
 //!
 //! These invariants are asserted where they are cited. `snapshots/mod.rs`, `timeline/replicas.rs`,
-//! `clones/mod.rs`, `membership/replacement.rs`, `shared_config/mod.rs`, `rotation/mod.rs`, `replication/pairing.rs` and
-//! `replication/witness.rs` have more.
+//! `clones/mod.rs`, `membership/replacement.rs`, `shared_config/mod.rs`, `rotation/mod.rs`, `replication/pairing.rs`,
+//! `replication/failures/mod.rs` and `replication/witness.rs` have more.
 //! * N1 The local server is fed only committed entries.
 //! * N2 The gate opens only when the dataset equals the whole log and an entry of the current term is committed.
 //! * N3 A mark (the end of an executed batch in the replication stream) is released only after all earlier marks, after
@@ -84,6 +84,7 @@ use redisraft_consensus::{
 use redisraft_model::bridge::pairing::Pairing;
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::Members;
+use redisraft_model::dataset::failures::Note;
 use redisraft_net::Caller;
 use redisraft_storage::log::{Entry, HardState, Secrets};
 use redisraft_storage::snapshot::About;
@@ -127,6 +128,8 @@ pub struct Start {
     pub addresses: Addresses,
     /// First word of every command that is fed to the local server.
     pub feed_token: Vec<u8>,
+    /// What [`World::note`] has kept.
+    pub notes: Vec<Note>,
 }
 
 /// One member of a cluster: the consensus core, and the components around it.
@@ -211,7 +214,7 @@ impl Node {
             membership,
             clones,
             peers: Peers::default(),
-            server: LocalServer::new(start.feed_token, start.seed, is_witness, last),
+            server: LocalServer::new(start.feed_token, start.seed, is_witness, last, start.notes),
             leadership: Leadership::default(),
             snapshots,
             forks: Forks::new(start.seed),
@@ -285,6 +288,7 @@ impl Node {
             Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
             Ok(Frame::Fork(frame)) => self.on_fork_frame(world, from, frame),
             Ok(Frame::Rollback(frame)) => self.server.on_rollback_frame(from, frame),
+            Ok(Frame::Failure(frame)) => self.server.failures.on_frame(from, frame),
             Err(error) => {
                 log::warn!("dropped a message of node {from}: {error}");
                 self.reports.bad_frames += 1;
@@ -386,6 +390,8 @@ impl Node {
         // Before the log is read below: reports new corrupt entries to the core, and restores those still in memory.
         self.pump_repair(world)?;
 
+        // Before the capture, which proposes its records.
+        self.pump_failures(world)?;
         // Capturing turns marks without effects into read barriers, so one round after it confirms all reads of this turn.
         self.pump_capture(world)?;
         self.confirm_reads(world)?;

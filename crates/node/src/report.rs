@@ -251,6 +251,7 @@ impl Node {
             backup: self.backups.status(world.wall_clock_ms()),
             comparison: self.repair.datasets.status(),
             rollback: self.server.rollback.status(),
+            failures: self.server.failures.status().clone(),
             shares_config: self.sharing.ledger.committed().is_on(),
             needs_groups: self.membership.needs.groups_at(self.committed),
             slow_forks_ms: self.slow_forks_ms(world),

@@ -15,7 +15,7 @@ impl Node {
             ToNode::ReadBarrier { epoch, sequence } => self.server.on_read_barrier(epoch, sequence),
             ToNode::Promoted { epoch, replid, offset } => self.on_promoted(world, epoch, replid, offset),
             ToNode::PromotionFailed { reason, .. } => return Err(Fatal::Promotion(reason)),
-            ToNode::NotExecuted { through } => self.on_not_executed(world, through),
+            ToNode::Failures(report) => self.on_failure_report(world, report)?,
             ToNode::Emptied { load } => self.on_emptied(world, load),
             ToNode::StatesRead { attempt, states } => self.server.answering.on_read(attempt, states),
             ToNode::SealedStatesRead { attempt, states } => self.repair.versions.on_states(attempt, states),
@@ -78,6 +78,7 @@ impl Node {
             AdminRequest::BackUp => self.on_back_up(world, request_id),
             AdminRequest::HoldLog { time_us } => self.on_hold_log(world, request_id, time_us),
             AdminRequest::ReleaseLog => self.on_release_log(world, request_id),
+            AdminRequest::Acknowledge { loss } => self.on_acknowledge(world, request_id, loss),
             AdminRequest::Compare => self.on_compare(world, request_id),
         }
     }

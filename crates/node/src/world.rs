@@ -7,6 +7,7 @@ use crate::rotation::Keyring;
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
+use redisraft_model::dataset::failures::Note;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::DEFAULT_LOG_BYTES;
 use redisraft_net::{Caller, FIRST_VERSION, Incarnation, PROTOCOL_VERSION};
@@ -119,6 +120,9 @@ pub trait World {
     fn max_unwritten_bytes(&self) -> u64 {
         MAX_UNWRITTEN_BYTES
     }
+
+    /// Keeps a note for the next start, durably. Notes are rare, so this may wait for the disk.
+    fn note(&mut self, note: &Note);
 
     /// Queues a job for the snapshot store. Jobs run in order, and results go to [`crate::Node::on_snapshot_done`].
     fn snapshot(&mut self, job: Job);

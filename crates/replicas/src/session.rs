@@ -154,8 +154,13 @@ impl<'p> Session<'p> {
 
     fn follow(&mut self, Cursor { mut index, mut skip }: Cursor) -> io::Result<()> {
         loop {
-            let Reply::Chunk(Chunk::Entries(mut payloads)) = self.ask(ReplicaRequest::Chunk(index), b"")?
-            else {
+            let reply = self.ask(ReplicaRequest::Chunk(index), b"")?;
+            if matches!(reply, Reply::Chunk(Chunk::Ended)) {
+                return Err(io::Error::other(
+                    "it must load the dataset anew, as the log begins another stream",
+                ));
+            }
+            let Reply::Chunk(Chunk::Entries(mut payloads)) = reply else {
                 let reason =
                     format!("it needs entry {index}, which was purged; raft.log-keep-size keeps more");
                 return Err(io::Error::new(ErrorKind::TimedOut, reason));

@@ -3,6 +3,7 @@
 //! It is this server's own program with the other modules, but without this one. It listens only on a Unix socket in a
 //! private directory, and the kernel ends it with the thread that has started it.
 
+use crate::failures;
 use crate::files::failed;
 use crate::history::{CancelCheck, PERIOD};
 use crate::ownership::{MAP_DATABASE, map_in, was_own};
@@ -230,28 +231,6 @@ fn explain(log: &str, magic: &[u8]) -> String {
     }
 }
 
-/// Fails if this line of the temporary server's log reports a failed command. The server skips such a command in its
-/// input, and says so only in its log.
-fn check_log_line(line: &str) -> Result<(), String> {
-    let Some((error, command)) = line.rsplit_once("' after processing the command ") else { return Ok(()) };
-    // Three errors are expected. Modules replicate commands that have failed, and their commands have a dot in the name.
-    // `frontend/replay/append_only.rs` repeats an `XADD` on purpose. Release 0.1 has logged some `MOVE` and
-    // `COPY` in the wrong database: see `node/replication/expected_errors.rs`.
-    if command.contains('.')
-        || error.contains("XADD is equal or smaller")
-        || error.contains("objects are the same")
-    {
-        return Ok(());
-    }
-    Err(match error.contains("DB index is out of range") {
-        true => "the cluster had more databases than this server: raise the setting databases".into(),
-        false => format!(
-            "the temporary server has refused a logged {command}, so the result would lack writes: use the server \
-             version and the modules that the cluster had"
-        ),
-    })
-}
-
 /// Starts the server, and waits until it has loaded [`PAST_FILE`] or [`DUMP_FILE`]. After that the server no longer
 /// needs its directory. Fails if the server has skipped a command.
 pub fn start(
@@ -280,10 +259,9 @@ pub fn start(
         match connect(&directory).and_then(when_loaded) {
             Ok(socket) => {
                 let log = fs::read(home.join(LOG_FILE)).map_err(failed("read", home))?;
-                String::from_utf8_lossy(&log)
-                    .lines()
-                    .filter(|_| !recipe.skips_errors)
-                    .try_for_each(check_log_line)?;
+                if !recipe.skips_errors {
+                    failures::check(&String::from_utf8_lossy(&log))?;
+                }
                 return Ok(Running { socket, process });
             }
             Err(_) => std::thread::sleep(PERIOD),
@@ -516,18 +494,5 @@ mod tests {
         assert_eq!(ask(b"*2\r\n$2\r\n\r\n\r\n$-1\r\n:-1\r\n"), Ok(vec![array, Reply::Integer(-1)]));
         assert_eq!(ask(b"+OK\r\n-ERR no\r\n"), Err("ERR no".into()));
         assert_eq!(ask(b"+OK\r\n$3\r\na"), Err("unexpected end of file".into()));
-    }
-
-    #[test]
-    fn refused_write_fails_the_load_unless_its_error_is_expected() {
-        let check = |error, command| {
-            let start = "== CRITICAL == This server is sending an error to its AOF-loading-client";
-            check_log_line(&format!("{start}: '{error}' after processing the command '{command}'"))
-        };
-        assert!(check("-ERR syntax error", "bitop").is_err_and(|it| it.contains("a logged 'bitop'")));
-        assert!(check("Invalid stream ID specified as stream command argument", "xadd").is_err());
-        let repeated = "The ID specified in XADD is equal or smaller than the target stream top item";
-        assert_eq!(check(repeated, "xadd").and(check("non scaling filter is full", "bf.madd")), Ok(()));
-        assert_eq!(check("source and destination objects are the same", "move"), Ok(()));
     }
 }

@@ -47,11 +47,20 @@ pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
         },
         "join" => join_cluster(ctx, state, Join::parse(arguments)?),
         "takeover" => Ok(cluster_takeover::step(ctx, state, arguments)?),
+        "acknowledge" => match arguments {
+            [word] => {
+                let loss =
+                    word.parse().map_err(|_| format!("'{}' is not the number of a loss", echo(word)))?;
+                Ok(rights::ask(ctx, state, AdminRequest::Acknowledge { loss }))
+            }
+            _ => Err(Refusal::Arity),
+        },
         "relocate" => relocation::relocate(ctx, state, arguments),
-        _ => {
-            Err(format!("unknown subcommand '{}': RAFT.CLUSTER takes INIT, JOIN or RELOCATE", echo(word))
-                .into())
-        }
+        _ => Err(format!(
+            "unknown subcommand '{}': RAFT.CLUSTER takes INIT, JOIN, RELOCATE or ACKNOWLEDGE",
+            echo(word)
+        )
+        .into()),
     })
 }
 

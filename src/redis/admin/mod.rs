@@ -29,6 +29,7 @@ pub mod second_cluster;
 pub mod seeds;
 pub mod sharing;
 pub mod shutdown;
+pub mod states;
 pub mod takeover;
 pub mod this_server;
 pub mod watches;

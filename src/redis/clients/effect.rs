@@ -6,7 +6,7 @@
 use crate::redis::clients::{Serving, calls, module_writes};
 use crate::redis::sys::api::{Ctx, Done, How, OwnedStr, Str};
 use redisraft_frontend::replay::feed_errors::FeedErrors;
-use redisraft_frontend::replay::modules::is_correction;
+use redisraft_model::effects::corrections::is_correction;
 use std::ffi::CStr;
 
 pub const NAME: &CStr = c"RAFT.EFFECT";
@@ -28,7 +28,7 @@ pub fn script_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Don
 }
 
 /// `RAFT.EFFECT TRY <command ..>`, sent by the feed: runs a command whose error reply is harmless
-/// (`node/replication/translator.rs`), or a correction (`frontend/replay/modules.rs`). It fails if the server lacks the
+/// (`node/replication/translator.rs`), or a correction (`model/effects/corrections.rs`). It fails if the server lacks the
 /// command, or cannot take the corrected value.
 pub fn try_command(ctx: &Ctx, words: &[&Str]) -> Done {
     let Some(name) = words.get(2).and_then(|name| name.c_str()).filter(|_| ctx.is_from_feed()) else {
@@ -44,9 +44,12 @@ pub fn try_command(ctx: &Ctx, words: &[&Str]) -> Done {
     outcome.map_or_else(|error| ctx.reply_error(&error), |()| ctx.reply_status("OK"))
 }
 
-/// `RAFT.EFFECT ERRORS ALLOW|FORBID`, sent by the feed: see `node/replication/expected_errors.rs`.
+/// `RAFT.EFFECT ERRORS <count>` and `RAFT.EFFECT SKIPPED`, sent by the feed: see `frontend/replay/feed_errors.rs`.
 pub fn errors_command(ctx: &Ctx, errors: &FeedErrors, words: &[&Str]) -> Done {
-    let Some(switch) = words.get(2).filter(|_| ctx.is_from_feed()) else { return ctx.reply_error(OWN) };
-    errors.allow(ctx, switch.is("ALLOW"));
+    match words.get(2).map(|count| count.parse()) {
+        _ if !ctx.is_from_feed() => return ctx.reply_error(OWN),
+        Some(count) => errors.expect(count.unwrap_or(0)),
+        None => errors.skipped(),
+    }
     ctx.reply_status("OK")
 }

@@ -5,10 +5,13 @@ use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str, script};
 use redis_module::raw::KeyType;
+use redisraft_frontend::command_table::Class;
 use redisraft_frontend::replay::modules::{
-    CORRECTION, Care, Logs, NEEDS, SMALL_BYTES, Sequel, place_of_time,
+    Care, Logs, NEEDS, SMALL_BYTES, Sequel, errors_in, is_refusal, place_of_time,
 };
+use redisraft_model::effects::corrections::CORRECTION;
 use redisraft_model::effects::touched::name_of;
+use redisraft_model::records::failures::Record;
 use redisraft_resp::Reply;
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -49,6 +52,9 @@ pub fn call<'c>(
     if reply.is_promise() {
         return Some(reply);
     }
+    if how.replicates && state.look_up(command).class == Class::Write {
+        expect_errors(ctx, state, &reply);
+    }
     let have_rules = || keys.iter().any(|key| has_rules(ctx, name, key.bytes()));
     match care.logs.sequel(reply.is_error().then(|| reply.bytes()), have_rules) {
         Sequel::Nothing => {}
@@ -62,6 +68,19 @@ pub fn call<'c>(
         }
     }
     Some(reply)
+}
+
+/// Logs how many errors a write has had. Its module may have replicated it all the same, as Bloom does with a `BF.MADD`
+/// that fills a filter. Followers then have those errors too, and must not take them for failures.
+fn expect_errors(ctx: &Ctx, state: &Serving, reply: &CallReply) {
+    let errors = match reply.is_error() {
+        true => u64::from(!is_refusal(reply.bytes())),
+        false if reply.encoded().windows(3).any(|bytes| bytes == b"\r\n-") => errors_in(&reply.to_reply()),
+        false => 0,
+    };
+    if errors > 0 && state.table.borrow().has("ping") {
+        replicate(ctx, &[b"PING", Record::Expected { errors }.word().as_bytes()]);
+    }
 }
 
 /// Returns what must run when a command that has blocked its client is over.

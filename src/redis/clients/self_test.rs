@@ -3,7 +3,7 @@
 use crate::redis::clients::gate;
 use crate::redis::config::tls;
 use crate::redis::sys::api::{Ctx, Done, client_list};
-use crate::redis::sys::internals::{io_jobs, symbols};
+use crate::redis::sys::internals::{error_count, io_jobs, symbols};
 use crate::redis::sys::output::{self, yielding};
 use redisraft_frontend::gate::self_test::{Step, TestOutcome};
 use redisraft_machine::addresses::Binds;
@@ -23,9 +23,12 @@ pub fn entrances(ctx: &Ctx, binds: &Binds) -> Result<Vec<Entrance>, String> {
 pub fn answer(ctx: &Ctx, gate: &gate::Gate, step: Step) -> Done {
     gate.detain_caller(ctx);
     ctx.reply_part(Part::Array(2));
-    ctx.reply_bulk(&step.text());
     if step == Step::Kill {
+        // Nobody reads this reply, so it can be the error that shows where the server counts errors.
+        error_count::learn(ctx, || ctx.reply_error("SELFTEST this reply is never sent"));
         output::cut_off(ctx.client_id());
+    } else {
+        ctx.reply_bulk(&step.text());
     }
     let outcome = if step == Step::Yield { enter_event_loop(ctx) } else { TestOutcome::Done };
     ctx.reply_part(Part::Integer(outcome as i64))

@@ -17,7 +17,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 const PING_PERIOD: &str = "repl-ping-replica-period";
 const NO_PINGS: &str = "3600";
-const ERRORS: &str = "propagation-error-behavior";
 /// This setting keeps any value that compresses only single strings.
 const COMPRESSION: &str = "rdbcompression";
 /// The value of this setting lists all client classes.
@@ -39,11 +38,7 @@ const OWNED: &[(&str, &str, &str)] = &[
     ("shutdown-timeout", "0", "waiting for the capture link is needless, and would pause writes"),
     ("min-replicas-to-write", "0", "Raft counts replicas, not the server"),
     ("replica-read-only", "yes", "nothing but the feed writes on a follower"),
-    (
-        ERRORS,
-        "panic-on-replicas",
-        "a server that skipped a failing command would have a different dataset from the others",
-    ),
+    ("propagation-error-behavior", "ignore", "the module finds a command that fails, and mends its keys"),
     ("replica-serve-stale-data", "yes", "the module itself decides what a follower answers"),
     ("replica-ignore-maxmemory", "yes", "evictions come from the leader"),
     ("import-mode", "no", "followers would show expired keys that the leader hides"),
@@ -144,26 +139,8 @@ fn keep_gateway_from_saving(ctx: &Ctx) {
     }
 }
 
-/// Whether the server must go on after a command of the feed has failed, even without `raft.skip-failing-commands`.
-static SURVIVES_ERRORS: AtomicBool = AtomicBool::new(false);
-
-/// Updates `propagation-error-behavior`.
-pub fn own_errors(ctx: &Ctx, survives: bool) {
-    SURVIVES_ERRORS.store(survives, Ordering::Relaxed);
-    let kept = KEEPS.swap(true, Ordering::Relaxed);
-    for (name, value, reason) in OWNED.iter().filter(|(name, ..)| *name == ERRORS) {
-        set(ctx, name, if skips_errors() { "ignore" } else { value }, reason);
-    }
-    KEEPS.store(kept, Ordering::Relaxed);
-}
-
-fn skips_errors() -> bool {
-    SURVIVES_ERRORS.load(Ordering::Relaxed) || module_settings::current().skip_failing_commands
-}
-
 /// Enforces one owned setting. Returns the new value if the setting had another.
 fn own<'v>(ctx: &Ctx, name: &str, value: &'v str, reason: &str) -> Option<&'v str> {
-    let value = if name == ERRORS && skips_errors() { "ignore" } else { value };
     // Not every server has every setting, for example one built without TLS.
     let current = ctx.config_get(name).ok()?;
     let is_set = match name {
@@ -270,9 +247,6 @@ fn keep_for_cluster(ctx: &Ctx, leads: bool, names: &[&CStr]) {
     }
     if SHUTDOWN_SETTINGS.iter().any(|name| is_among(name, names)) {
         keep_gateway_from_saving(ctx);
-    }
-    if changed(c"raft.skip-failing-commands") {
-        own_errors(ctx, SURVIVES_ERRORS.load(Ordering::Relaxed));
     }
     if changed(c"maxclients") {
         descriptors::reserve(ctx);

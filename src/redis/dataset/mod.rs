@@ -1,7 +1,7 @@
 //! Operations on the server's dataset at an exact position of the log, such as dumps, digests and rollbacks.
 
 pub mod digest;
-mod feed_errors;
+pub mod failures;
 pub mod implicit_deletions;
 mod module_values;
 pub mod recording;

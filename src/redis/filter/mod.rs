@@ -4,8 +4,7 @@
 //! | command | becomes |
 //! |---|---|
 //! | from the feed: `<token> SET k v` | `SET k v`, native: the log is never intercepted again |
-//! | from the feed: a correction after a write of another module | `RAFT.EFFECT TRY RESTORE ..`: see `frontend/replay/modules.rs` |
-//! | from the feed of a learner, after an error | `PING` |
+//! | from the feed: a correction | `RAFT.EFFECT TRY RESTORE ..`: see `model/effects/corrections.rs` |
 //! | from the feed: `PING` or `SELECT 0`, if `rename-command` has removed it | `REPLCONF`, which does nothing |
 //! | from a forwarding node: `<tag> SET k v` | `SET k v`, and then as any other: see `model/records/receipts.rs` |
 //! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
@@ -64,6 +63,7 @@ use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::Client;
 use redisraft_frontend::replay::feed_errors::FeedErrors;
 use redisraft_frontend::scripts::Debugging;
+use redisraft_model::dataset::failures::Span;
 use redisraft_model::startup::setup::Setup;
 use stages::{
     carry_out, classify, decide, divert, forward_in_burst, is_tag, note, pass_from_feed, pass_ordinary,
@@ -74,7 +74,7 @@ use std::cell::Cell;
 pub struct Filter {
     serving: &'static Serving,
     admin: &'static Admin,
-    /// The first word of every command from the feed. The filter removes it.
+    /// The start of the first word of every command from the feed. The filter removes it.
     feed_token: Vec<u8>,
     pub feed_errors: FeedErrors,
     /// Authenticates the capture link.
@@ -103,8 +103,8 @@ impl Filter {
     }
 
     #[inline(always)]
-    fn is_feed_token(&self, word: &[u8]) -> bool {
-        word.first() == self.feed_token.first() && word == self.feed_token
+    fn span_of_token(&self, word: &[u8]) -> Option<Span> {
+        Span::after_token(word, &self.feed_token)
     }
 
     /// Spares the command the checks of [`see_all`].
@@ -120,8 +120,8 @@ pub fn run(filter: &Filter, command: &mut Filtered) {
     let state = filter.serving;
     api::replicated_errors::before_command(state.context);
     let Some(mut name) = command.word(0) else { return };
-    if filter.is_feed_token(name) {
-        return pass_from_feed(filter, command);
+    if let Some(span) = filter.span_of_token(name) {
+        return pass_from_feed(filter, command, span);
     }
     let client = command.sender();
     filter.arrivals.begin(state, command, client);

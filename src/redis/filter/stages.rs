@@ -9,33 +9,41 @@ use crate::redis::sys::api::OwnedStr;
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::io_jobs;
 use crate::redis::sys::output::{self, Client};
+use crate::redis::sys::process::crash_note;
 use redisraft_frontend::clients::Client as Record;
 use redisraft_frontend::command_table::Known;
 use redisraft_frontend::dispatch::{Admits, Fact, Verdict, dispatch, postponed};
 use redisraft_frontend::forwarding::{LocalTransactions, Word};
 use redisraft_frontend::gate::Shows;
-use redisraft_frontend::replay::feed_errors::is_dispensable;
-use redisraft_frontend::replay::modules::{Fed, is_correction};
+use redisraft_frontend::replay::feed_errors::{Fed, is_dispensable};
 use redisraft_frontend::scripts::Debugging;
 use redisraft_frontend::slots::KEY;
 use redisraft_frontend::slots::check::{CheckOutcome, Pass};
 use redisraft_frontend::slots::span::Span;
+use redisraft_model::dataset::failures;
+use redisraft_model::effects::corrections::is_correction;
 use redisraft_net::Tag;
 use redisraft_resp::key_slot;
 
 /// Removes the token from a command of the feed. The log is executed as it is: no rule for clients applies to it.
 #[inline]
-pub fn pass_from_feed(filter: &Filter, command: &mut Filtered) {
-    let kind = filter.serving.table.borrow().fed(command.word(1).unwrap_or_default());
-    filter.feed_errors.before(filter.serving.context, kind);
+pub fn pass_from_feed(filter: &Filter, command: &mut Filtered, span: failures::Span) {
+    let (ctx, name) = (filter.serving.context, command.word(1).unwrap_or_default());
+    let database = || command.word(2).and_then(redisraft_text::number);
+    let (kind, is_dispensed) = match filter.serving.table.borrow().fed(name) {
+        Fed::Unknown if is_dispensable(|at| command.word(at + 1)) => (Fed::Other, true),
+        _ if name.eq_ignore_ascii_case(b"SELECT") && database().is_some_and(|it| !ctx.has_database(it)) => {
+            (Fed::OtherDatabase, false)
+        }
+        kind => (kind, false),
+    };
+    crash_note::set_running(filter.feed_errors.before(ctx, kind, span));
     filter.serving.follower_reads.feed_is_in_entry();
     if command.word(2) == Some(KEY) {
         mark_stale(filter.serving);
         listeners::note_gap(filter.serving, command, 1); // its channel has the name of that key
     }
-    if filter.feed_errors.are_met() {
-        ignore(command);
-    } else if kind == Fed::Unknown && is_dispensable(|at| command.word(at + 1)) {
+    if is_dispensed {
         replace_whole(command, NO_OPERATION);
     } else if is_correction(|at| command.word(at + 1)) {
         command.replace(0, &OwnedStr::new("TRY"));

@@ -59,17 +59,7 @@ pub fn all(views: &Views) -> Vec<Field> {
 /// The fields for the server's crash report. A signal may have interrupted the main thread anywhere, so this reads only
 /// what is certain to be free.
 pub fn at_crash(bridge: &Bridge) -> Vec<Field> {
-    let gate = output::outlet().try_gate(|gate| (gate.stats(), gate.admits()));
-    let Some((status, (gate, admits))) = bridge.try_status().zip(gate) else { return Vec::new() };
-    if !admits.leads() {
-        log::error!("{CANNOT_EXECUTE}");
-    }
+    let gate = output::outlet().try_gate(|gate| gate.stats());
+    let Some((status, gate)) = bridge.try_status().zip(gate) else { return Vec::new() };
     info::fields(&build(), &status, &gate)
 }
-
-/// After an error in the feed the server exits (see `server_settings`) without saying what to do. The module is not told the cause
-/// of a crash, so it logs this advice for every crash of a follower.
-const CANNOT_EXECUTE: &str = "if the server ends because it was sending an error to its master, which is the raft log: it cannot execute what \
-     the other nodes have. Its log and snapshot are whole. Look for 'sending an error' above, and start it with the \
-     settings, modules and version of the others (databases, proto-max-bulk-len). If no node can, \
-     raft.skip-failing-commands yes leaves such commands out";

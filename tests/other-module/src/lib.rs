@@ -17,8 +17,8 @@
 //! | `OTHER.SUSPEND UNPAUSED` | | makes them wait until the server pauses its clients, when nobody can resume them |
 //! | `OTHER.CANDELAY` | | tells whether the server lets a callback block its client, as Valkey does since 8.1 |
 //!
-//! The last three rows and `FT.SEARCH` need the argument `types`, which also adds the commands of `types.rs`. Those read the
-//! clock and draw random numbers.
+//! The last three rows and `FT.SEARCH` need the argument `types`, which also adds the commands of `types.rs` and
+//! `defects.rs`. Those read the clock, draw random numbers, and are replicated wrongly.
 //!
 //! A change of the string `awaited` makes a callback block the client for a thread, as valkey-search does while it indexes.
 //! A change of the string `indexed` makes a callback yield. A change of the string `source` makes it copy that to `derived`.
@@ -67,6 +67,7 @@ macro_rules! api {
     };
 }
 
+mod defects;
 mod types;
 
 fn find(name: &str) -> Object {
@@ -398,6 +399,10 @@ pub unsafe extern "C" fn RedisModule_OnLoad(context: Object, words: *const Objec
     GET_API.get_or_init(|| *context.cast::<GetApi>());
     api!("SetModuleAttribs", fn(Object, Text, c_int, c_int))(context, c"other".as_ptr(), 1, 1);
     let has_types = count == 1 && bytes_of(*words) == b"types";
+    if count == 1 && matches!(&bytes_of(*words)[..], b"defects" | b"sound") {
+        defects::IS_SOUND.store(bytes_of(*words) == b"sound", Ordering::SeqCst);
+        return c_int::from(!defects::register(context));
+    }
     if count == 1 && !has_types {
         return keep_function(context, String::from_utf8_lossy(&bytes_of(*words)).parse().expect("a number"));
     }
@@ -407,7 +412,7 @@ pub unsafe extern "C" fn RedisModule_OnLoad(context: Object, words: *const Objec
             return 1;
         }
     }
-    if has_types && !types::register(context) {
+    if has_types && !(types::register(context) && defects::register(context)) {
         return 1;
     }
     api!("SubscribeToKeyspaceEvents", fn(Object, c_int, Callback) -> c_int)(

@@ -78,7 +78,8 @@ const ON_EACH_SERVER: &str = "commands:: failover::killing_the_leader forwarding
 const ON_INSTALLED: &str = "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock \
     restore::an_expiry tutorial::";
 /// The skipped tests choose Valkey by themselves, so the part `server` runs them there.
-const ON_VALKEY: &str = "effects::defects:: io_threads:: pause:: pipelines::with_io waiting_pipelines:: a_voter_ends_at_a_command \
+const ON_VALKEY: &str = "effects::defects:: io_threads:: pause:: pipelines::with_io waiting_pipelines:: \
+     failing_commands::writes_that_fail failing_commands::a_lone \
     --skip survives_an_earlier_write --skip unchecked_server_tests_itself --skip pipelined_command_without_its_key";
 
 /// Debian has the source of Redis 8.0.

@@ -264,6 +264,18 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
         ],
     ),
     (Feature::Servers, &["snapshot taken for another server", "states carried to another server"]),
+    (
+        Feature::Defects,
+        &[
+            "crashing command skipped",
+            "fed command crashed",
+            "fed command failed",
+            "gap logged",
+            "loss accepted",
+            "planted defect mended",
+            "states logged",
+        ],
+    ),
     (Feature::Rollbacks, &["keys rolled back", "reload for a lost stream", "reload of a node that leads"]),
     (
         Feature::Digests,

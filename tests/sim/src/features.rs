@@ -64,6 +64,7 @@ features! {
     Gaps, "gaps", 1000, "members that disconnect their subscribers when they skip messages";
     Mistakes, "mistakes", 600, "with restores: flushes, and restores that keep the writes after a mistake";
     Delimiters, "delimiters", 750, "leaders that delimit their answers, in place of senders that count them";
+    Defects, "defects", 300, "writes that fail or crash on the servers that are fed them";
     Zones, "zones", 300, "members and gateways in three zones, and clients that read at followers";
     Dumps, "dumps", 300, "servers that write dumps which they cannot load";
 }
@@ -80,6 +81,8 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
         (Groups, Workers, "the judge of jobs does not follow a queue to another group"),
         (Groups, Timeouts, "the clients of a deployment have timeouts of their own"),
         (Groups, Relocation, "the model of a deployment finds each group at fixed addresses"),
+        (Groups, Defects, "the judges of a deployment know all keys"),
+        (Defects, Upgrade, "a node of the first release ends at a command that fails"),
         (Memory, Relocation, "a log in memory does not survive the restart"),
         (Users, Upgrade, "the first release shares no users"),
         (NodeRoles, Upgrade, "the first release has no duties, and learns of none"),

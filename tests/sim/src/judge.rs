@@ -45,6 +45,8 @@ pub struct Judge {
     /// A dataset that is given every committed entry, and its digest after each.
     reference: Dataset,
     digests: Vec<u64>,
+    exposed_digests: Vec<u64>,
+    pub losses: crate::defects::Losses,
     /// The payload bytes up to and including each entry.
     ends: Vec<u64>,
     /// Entries that changed the membership, and what they made it.
@@ -208,6 +210,7 @@ impl Judge {
                 }
             });
         }
+        self.losses.committed(entry, &mut self.reference);
         if entry.kind == Kind::Membership {
             let members = Members::decode(&entry.payload).expect("a membership");
             for id in members.0.keys() {
@@ -223,6 +226,7 @@ impl Judge {
             self.members.insert(entry.index, members);
         }
         self.digests.push(self.reference.digest());
+        self.exposed_digests.push(self.reference.exposed_digest());
     }
 
     /// Whether the last decided membership comes after entry `index`, and has the node at these addresses.
@@ -256,8 +260,13 @@ impl Judge {
             assert_eq!(forgotten, None, "an id that the snapshot of entry {index} forgot");
         }
         if !may_be_damaged {
-            let digest = Dataset::of(dump).digest();
-            assert_eq!(digest, self.digest(index), "the dump of entry {index} holds another dataset");
+            let dataset = Dataset::of(dump);
+            assert_eq!(
+                dataset.digest(),
+                self.digest(index),
+                "the dump of entry {index} holds another dataset"
+            );
+            assert_eq!(dataset.exposed_digest(), self.exposed_digest(index), "J4: the dump of entry {index}");
         }
     }
 
@@ -276,11 +285,20 @@ impl Judge {
         index.checked_sub(1).map_or(0, |at| self.digests[at as usize])
     }
 
+    pub fn exposed_digest(&self, index: Index) -> u64 {
+        index.checked_sub(1).map_or(0, |at| self.exposed_digests[at as usize])
+    }
+
     /// A server has run the feed up to an entry: its dataset is what all nodes hold there.
     pub fn applied(&self, node: u64, applied: Applied) {
-        let Applied { index, digest } = applied;
+        let Applied { index, digest, exposed_digest } = applied;
         assert!(index <= self.committed(), "N1: node {node} was fed entry {index}, which is not committed");
         assert_eq!(digest, self.digest(index), "node {node} holds another dataset at entry {index}");
+        assert_eq!(
+            exposed_digest,
+            self.exposed_digest(index),
+            "J1: the keys of node {node} at entry {index}"
+        );
     }
 
     /// Log matching: where two logs have an entry of one term, they are the same up to there: terms, kinds and lengths are

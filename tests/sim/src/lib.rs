@@ -66,6 +66,7 @@ pub mod clones;
 pub mod coverage;
 pub mod crashing;
 pub mod cutting;
+mod defects;
 pub mod digests;
 pub mod disk;
 pub mod dumps;

@@ -53,6 +53,7 @@ impl Simulation {
         self.await_idle_forwarders();
         self.stop_gateways();
         self.await_backups();
+        self.plant_defect();
         self.plant_difference();
         self.tempt_leader();
         self.relocate_all();
@@ -214,7 +215,9 @@ impl Simulation {
             if let Some(missing) = is_member.then(|| self.lacks_users(host)).flatten() {
                 return Some(missing);
             }
-            if is_member && process.server.dataset.digest() != self.judge.digest(held) {
+            let dataset = &process.server.dataset;
+            let digests = (dataset.digest(), dataset.exposed_digest());
+            if is_member && digests != (self.judge.digest(held), self.judge.exposed_digest(held)) {
                 return Some(format!("the server of machine {host} holds another dataset"));
             }
         }

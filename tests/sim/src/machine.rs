@@ -62,6 +62,8 @@ pub struct Machine {
     pub backup: Option<(String, Vec<u8>)>,
     /// All of its files as they once were.
     pub old_directory: Option<BTreeMap<String, Content>>,
+    /// The notes that the last process has left.
+    pub notes: Vec<redisraft_model::dataset::failures::Note>,
     /// Entry of the newest snapshot that was durable.
     pub snapshot_index: u64,
     /// The node that runs here, or ran here last; 0: none.
@@ -151,6 +153,7 @@ impl Machine {
             promise: None,
             backup: None,
             old_directory: None,
+            notes: Vec::new(),
             snapshot_index: 0,
             last_id: id,
             in_memory: plan.in_memory.contains(&host),
@@ -242,6 +245,7 @@ impl Machine {
         self.promise = None;
         self.backup = None;
         self.old_directory = None;
+        self.notes.clear();
         self.snapshot_index = 0;
     }
 
@@ -282,6 +286,7 @@ impl Machine {
         server.inability = plan.unable.filter(|_| plan.is_unable(self.host)).map(|(_, what)| what);
         world.incarnation = crate::clones::incarnation(self.host, self.life);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
+        world.notes = self.notes.clone();
         world.has_growth = plan.has(Feature::Growth);
         world.logs_timestamps = plan.has(Feature::Timestamps);
         world.knows_forks = plan.has(Feature::Forks);
@@ -510,6 +515,7 @@ impl Simulation {
         }
         machine.forget();
         let Process { world, server, node, .. } = process;
+        machine.notes = world.notes;
         if let Some(node) = &node {
             machine.membership = node.raft().membership().clone();
         }

@@ -148,6 +148,7 @@ impl Process {
             members,
             addresses: addresses.clone(),
             feed_token: self.feed_token.clone(),
+            notes: self.world.notes.clone(),
         };
         (self.durable_told, self.judged) = (0, 0);
         let mut node = Node::new(start, &mut self.world);

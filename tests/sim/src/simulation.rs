@@ -621,6 +621,7 @@ impl Simulation {
         self.check_leases(host);
         self.check_calm_leadership(host);
         self.check_comparison(host);
+        self.note_declared_loss(host);
         self.note_witness(host);
         self.note_formed();
         let machine = &mut self.machines[host];
@@ -776,6 +777,9 @@ impl Simulation {
         if let Some(poisoned) = outcome.poisoned {
             outcome.deliveries.into_iter().take(poisoned.deliveries).for_each(|it| self.deliver(host, it));
             return self.die_of_poison(host, poisoned.connection, poisoned.value, poisoned.poison_command);
+        }
+        if process.server.defects.has_crashed {
+            return self.crash_at_fed_command(host);
         }
         if self.healed {
             // Some plans send one entry in each round trip.

@@ -9,6 +9,7 @@ use crate::{coverage, growth};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
+use redisraft_model::dataset::failures::Note;
 use redisraft_model::server::version::Server;
 use redisraft_net::{Caller, FIRST_VERSION, Incarnation};
 use redisraft_node::frames::{Encoded, kinds};
@@ -99,6 +100,8 @@ pub struct SimWorld {
     pub feed_kernel_bytes: usize,
     pub max_unwritten_bytes: u64,
     pub has_growth: bool,
+    /// The notes on this machine's disk.
+    pub notes: Vec<Note>,
     /// The process dies when so many calls of this world were made: none of the later ones has an effect.
     pub calls_left: Cell<Option<u64>>,
 }
@@ -110,6 +113,7 @@ impl SimWorld {
             now_us: 0,
             logs_timestamps: false,
             knows_forks: false,
+            notes: Vec::new(),
             wall_clock_ms: None,
             random,
             bridge: Arc::new(Bridge::new(wake_raft.closure(), wake_main.closure())),
@@ -354,6 +358,12 @@ impl World for SimWorld {
 
     fn is_discarding(&self) -> bool {
         self.snapshots.as_ref().is_some_and(|worker| worker.is_discarding())
+    }
+
+    fn note(&mut self, note: &Note) {
+        if self.lives() {
+            self.notes.push(note.clone());
+        }
     }
 
     fn snapshot(&mut self, job: Job) {

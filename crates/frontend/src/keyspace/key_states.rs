@@ -1,4 +1,5 @@
-//! Reads the states of keys on a leader, for a node that rolls back (`node/replication/rollback/`).
+//! Reads the states of keys on a leader, for a node that rolls back (`node/replication/rollback/`), or that has failed
+//! to execute a command (`node/replication/failures/`).
 //!
 //! The keys are read at the end of a turn, right before its mark, so the mark tells which entry the states belong to (L4).
 //! Reading a key that is past its time deletes it, and that effect precedes the mark. A server that only hides such a key, as
@@ -9,11 +10,16 @@
 use crate::keyspace::Commands;
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
 use redisraft_model::dataset::rollback::{Key, KeyState, MAX_STATE_BYTES, Unread};
+use redisraft_model::effects::corrections::CORRECTION;
 use redisraft_resp::Reply;
 use std::cell::RefCell;
+use std::ffi::CStr;
 
 /// The types whose dump is known to hold all of a value. That of a module's value may lack what ties it to other keys.
 const TYPES: [&str; 7] = ["string", "list", "set", "zset", "hash", "stream", "array"];
+
+/// The dump of a series lacks its rules.
+const SERIES: &str = "TSDB-TYPE";
 
 /// The keys that the raft thread has asked for, until the end of the turn.
 #[derive(Default)]
@@ -47,15 +53,41 @@ fn read_unless_blocked(
 ) -> Result<Vec<KeyState>, Unread> {
     match bridge.rollback_blocker() {
         Some(blocker) => Err(Unread::Refused(format!("on the leader {blocker}"))),
-        None => read(server, keys),
+        None => read(server, keys, |kind| TYPES.contains(&kind)),
     }
 }
 
+/// Passes `replicate` the commands that give other servers the states of `keys`, as far as those can be read. The values
+/// of other modules are logged too, as after their writes. Returns the bytes of all.
+pub fn log_states(
+    server: &impl Commands,
+    keys: Vec<Key>,
+    mut replicate: impl FnMut(u32, &CStr, &[&[u8]]),
+) -> Result<u64, Unread> {
+    let mut bytes = 0;
+    for KeyState { key, dump, expiry_ms } in read(server, keys, |kind| kind != SERIES)? {
+        let expiry = expiry_ms.to_string();
+        match &dump {
+            Some(dump) => replicate(
+                key.database,
+                c"RESTORE",
+                &[&[&key.name, expiry.as_bytes(), dump], &CORRECTION[..]].concat(),
+            ),
+            None => replicate(key.database, c"DEL", &[&key.name]),
+        }
+        bytes += key.name.len() + dump.map_or(0, |dump| dump.len());
+    }
+    Ok(bytes as u64)
+}
+
+/// Whether the values of a type may be dumped.
+type Admits = fn(&str) -> bool;
+
 /// Reads the keys up to the first one that does not fit or cannot be read. It fails only if that is the very first.
-fn read(server: &impl Commands, keys: Vec<Key>) -> Result<Vec<KeyState>, Unread> {
+fn read(server: &impl Commands, keys: Vec<Key>, admits: Admits) -> Result<Vec<KeyState>, Unread> {
     let (mut states, mut room) = (Vec::new(), MAX_STATE_BYTES);
     for key in keys {
-        match read_one(server, &key, &mut room) {
+        match read_one(server, &key, admits, &mut room) {
             Ok((dump, expiry_ms)) => states.push(KeyState { key, dump, expiry_ms }),
             Err(unread) if states.is_empty() => return Err(unread),
             Err(_) => break,
@@ -65,7 +97,12 @@ fn read(server: &impl Commands, keys: Vec<Key>) -> Result<Vec<KeyState>, Unread>
 }
 
 /// Returns the dump and the expiry, and takes the value's size from `room`.
-fn read_one(server: &impl Commands, key: &Key, room: &mut u64) -> Result<(Option<Vec<u8>>, u64), Unread> {
+fn read_one(
+    server: &impl Commands,
+    key: &Key,
+    admits: Admits,
+    room: &mut u64,
+) -> Result<(Option<Vec<u8>>, u64), Unread> {
     let refused = |reason: &str| Unread::Refused(format!("{key} {reason}"));
     let call = |words: &[&[u8]]| {
         server.call(key.database, words).map_err(|error| refused(&format!("cannot be read: {error:.100}")))
@@ -79,18 +116,18 @@ fn read_one(server: &impl Commands, key: &Key, room: &mut u64) -> Result<(Option
     }
     match call(&[b"TYPE", &key.name])?.text().unwrap_or_default().as_str() {
         "none" => return absent(),
-        kind if TYPES.contains(&kind) => {}
+        kind if admits(kind) => {}
         kind => return Err(refused(&format!("has the type {kind}"))),
     }
-    let fitting = |usage: Reply| {
-        let bytes = usage.number::<u64>().filter(|bytes| bytes <= room);
-        bytes.ok_or_else(|| refused(&format!("takes more than {} MiB", MAX_STATE_BYTES >> 20)))
-    };
+    let too_large = || refused(&format!("takes more than {} MiB", MAX_STATE_BYTES >> 20));
+    let fitting = |usage: Reply| usage.number::<u64>().filter(|bytes| bytes <= room).ok_or_else(too_large);
     fitting(estimate)?;
     let bytes = fitting(usage(b"0")?)?;
     *room -= bytes;
     let expiry_ms = call(&[b"PEXPIRETIME", &key.name])?.number::<i64>();
     match (call(&[b"DUMP", &key.name])?, expiry_ms) {
+        // A module need not tell the size of its values.
+        (Reply::Bulk(dump), _) if dump.len() as u64 > 2 * MAX_STATE_BYTES => Err(too_large()),
         (Reply::Bulk(dump), Some(-1)) => Ok((Some(dump), 0)),
         (Reply::Bulk(dump), Some(at_ms @ 1..)) => Ok((Some(dump), at_ms as u64)),
         _ => absent(),
@@ -140,6 +177,10 @@ mod tests {
                 }
             })
         }
+    }
+
+    fn read(server: &Server, keys: Vec<Key>) -> Result<Vec<KeyState>, Unread> {
+        super::read(server, keys, |kind| TYPES.contains(&kind))
     }
 
     fn keys(names: &str) -> Vec<Key> {

@@ -9,12 +9,14 @@
 //! | `HINCRBY` | count from 0 | a script that keeps the field alive meanwhile, unless no field can have a time |
 //! | `HSETEX .. FXX` | do nothing | no condition: the log has the command only if that held |
 //! | `XADD .. IDMP` | be a duplicate of a message whose name the leader had forgotten | what `node/replication/translator.rs` feeds |
+//! | a record about failures | do nothing | a script that writes it to the server's log, beside the failures that it is about |
 //!
 //! Every other logged command sets or removes a time without looking at the clock, or is logged by its result
 //! (`frontend/replay/results.rs`). That includes `RESTORE`, and the dump at the start of the file.
 
 use crate::replay::field_expiry::lets_fields_expire;
 use redisraft_model::effects::stream_options::{StreamOptions, is_option};
+use redisraft_model::records::failures::Record;
 use redisraft_resp::{Effect, effects, encode_command};
 use std::ops::RangeInclusive;
 
@@ -31,6 +33,8 @@ local at = redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, ARGV[1])[1]
 local is_held = at ~= -1 and expire(ARGV[3]) == 1
 redis.call('HINCRBY', KEYS[1], ARGV[1], ARGV[2])
 if is_held then expire(math.max(at, 1)) end";
+
+const TO_LOG: &[u8] = b"redis.log(redis.LOG_WARNING, ARGV[1])";
 
 /// One file. The default one begins without a dump.
 #[derive(Default)]
@@ -73,7 +77,11 @@ impl Replay {
             true => word(3)?.first().is_some_and(|kind| EXPIRING_HASHES.contains(kind)),
             false => lets_fields_expire(name),
         };
-        if is("hpersist") {
+        if let Some(record @ (Record::Mended { .. } | Record::Gap | Record::Lost(_))) =
+            Record::decode(effect.bytes)
+        {
+            encode_command(&mut out, &[b"EVAL", TO_LOG, b"0", record.word().as_bytes()]);
+        } else if is("hpersist") {
             encode_command(&mut out, &[&[b"HPEXPIREAT", word(1)?, FAR_AWAY], &words()[2..]].concat());
             encode_command(&mut out, &words());
         } else if is("hincrby") && self.fields_expire {

@@ -1,91 +1,135 @@
-//! Detects commands of the feed that fail while this node is a learner.
+//! Finds the commands of the feed that fail. `node/replication/failures/` mends the dataset.
 //!
-//! A voter's server aborts on such an error (`propagation-error-behavior`). A learner's keeps running, which avoids a
-//! restart loop and lets the node report why it is not promoted. Its dataset no longer matches the log, so no read, dump
-//! or `RAFT.APPLIED` counts until the dataset is replaced.
+//! The server goes on after such an error, and only counts it. So the count is compared before each command, and at the
+//! end of each chunk. A transaction fails as a whole, because its commands pass the filter only when they are queued.
 //!
-//! Neither holds for the commands of other modules: see [`Leniency`].
+//! Invariant: from a failure until the feed says that it is settled, the dataset is *in doubt*. No read, dump, digest
+//! or `RAFT.APPLIED` counts meanwhile.
 
-use super::modules::{Fed, Leniency};
-use std::cell::Cell;
+use redisraft_consensus::Index;
+use redisraft_model::bridge::{Bridge, ToNode};
+use redisraft_model::dataset::failures::{Cause, Failure, Report, Span};
+use std::cell::{Cell, RefCell};
 
 /// The server that executes the feed.
 pub trait Host {
     /// How many commands of the feed have failed. The number never decreases.
     fn replicated_errors(&self) -> u64;
-    /// Decides whether the server goes on after such an error.
-    fn survive_errors(&self, survives: bool);
+}
+
+/// A command of the feed, as far as its errors are concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fed {
+    Multi,
+    Exec,
+    /// This server lacks the command.
+    Unknown,
+    /// A `SELECT` of a database that this server lacks.
+    OtherDatabase,
+    Other,
+}
+
+/// The commands that the server is executing or queueing.
+#[derive(Clone, Copy)]
+struct Running {
+    span: Span,
+    /// What a failure would be put down to.
+    cause: Cause,
+    is_queued: bool,
+    /// The count of errors up to which the span has not failed.
+    allowed_errors: u64,
 }
 
 #[derive(Default)]
 pub struct FeedErrors {
-    /// The server ignores errors, and this module watches their count.
-    are_counted: Cell<bool>,
-    /// The error count at the last check.
-    before: Cell<u64>,
-    /// The count has risen since the dataset was loaded.
-    has_risen: Cell<bool>,
-    are_met: Cell<bool>,
-    leniency: Cell<Leniency>,
+    running: Cell<Option<Running>>,
+    /// The failures since the last chunk.
+    unreported: RefCell<Vec<Failure>>,
+    /// The failures since the dataset was loaded, and how many of them are settled.
+    failures: Cell<u64>,
+    settled: Cell<u64>,
 }
 
 impl FeedErrors {
-    /// Resets the state before the server loads a dataset. Errors are counted on a node without a vote, unless it is told
-    /// to skip them.
-    pub fn begin(&self, host: &impl Host, are_counted: bool) {
-        self.are_counted.set(are_counted);
-        self.before.set(host.replicated_errors());
-        self.has_risen.set(false);
-        self.are_met.set(false);
-        self.leniency.take();
-        host.survive_errors(are_counted);
+    /// Called before the server loads another dataset.
+    pub fn reset(&self) {
+        self.running.take();
+        self.unreported.take();
+        self.failures.take();
+        self.settled.take();
     }
 
-    /// Called before the server takes a command of the feed.
+    /// Called before the server takes a command of the feed. Returns the span that it executes now, if it does not only
+    /// queue the command.
     #[inline]
-    pub fn before(&self, host: &impl Host, command: Fed) {
-        self.switch(host, self.leniency.get().before(command));
+    pub fn before(&self, host: &impl Host, command: Fed, span: Span) -> Option<Span> {
+        let mut running = match self.running.get() {
+            // After a lost connection a transaction begins again.
+            Some(running) if running.is_queued && command != Fed::Multi => running,
+            _ => {
+                let allowed_errors = self.end_span(host);
+                Running { span, cause: Cause::Error, is_queued: command == Fed::Multi, allowed_errors }
+            }
+        };
+        running.span.last = span.last;
+        match command {
+            Fed::Exec => running.is_queued = false,
+            Fed::Unknown => running.cause = running.cause.max(Cause::NoCommand),
+            Fed::OtherDatabase => running.cause = Cause::NoDatabase,
+            Fed::Multi | Fed::Other => {}
+        }
+        self.running.set(Some(running));
+        (!running.is_queued).then_some(running.span)
     }
 
-    /// Called in a running transaction, before and after the commands of other modules.
-    pub fn allow(&self, host: &impl Host, is_allowed: bool) {
-        self.switch(host, self.leniency.get().turned(is_allowed));
+    /// `RAFT.EFFECT ERRORS`: the leader has had so many errors in the running transaction too.
+    pub fn expect(&self, errors: u64) {
+        self.running.update(|running| {
+            running.map(|it| Running { allowed_errors: it.allowed_errors.saturating_add(errors), ..it })
+        });
     }
 
+    /// `RAFT.EFFECT SKIPPED`: the running command stands for a span that the feed has left out.
+    pub fn skipped(&self) {
+        if let Some(Running { span, .. }) = self.running.take() {
+            self.fail(Failure { span, cause: Cause::Skipped });
+        }
+    }
+
+    /// Returns the count of errors.
     #[inline]
-    fn switch(&self, host: &impl Host, next: Leniency) {
-        if self.leniency.replace(next).is_on == next.is_on {
-            return;
-        }
-        match (self.are_counted.get(), next.is_on) {
-            (true, true) => self.count(host),
-            (true, false) => self.before.set(host.replicated_errors()),
-            (false, survives) => host.survive_errors(survives),
-        }
-    }
-
-    fn count(&self, host: &impl Host) {
+    fn end_span(&self, host: &impl Host) -> u64 {
         let errors = host.replicated_errors();
-        self.has_risen.set(errors > self.before.replace(errors) || self.has_risen.get());
+        if let Some(Running { span, cause, is_queued: false, allowed_errors }) = self.running.take()
+            && errors > allowed_errors
+        {
+            self.fail(Failure { span, cause });
+        }
+        errors
     }
 
-    pub fn are_met(&self) -> bool {
-        self.are_met.get()
+    #[cold]
+    fn fail(&self, failure: Failure) {
+        self.unreported.borrow_mut().push(failure);
+        self.failures.update(|count| count + 1);
     }
 
-    /// Called at `RAFT.APPLIED`. Returns `true` when it first finds that a command has failed.
-    pub fn check(&self, host: &impl Host, has_vote: impl FnOnce() -> bool) -> bool {
-        self.before(host, Fed::Other); // `RAFT.APPLIED` has no token
-        if !self.are_counted.get() || self.are_met.get() {
-            return false;
+    /// `RAFT.APPLIED index [settled]`. Returns whether the dataset is that of entry `index`.
+    pub fn applied(&self, host: &impl Host, bridge: &Bridge, index: Index, settled: Option<u64>) -> bool {
+        self.end_span(host);
+        self.settled.update(|before| settled.unwrap_or(before));
+        match self.is_in_doubt() {
+            true => {
+                let failures = self.unreported.take();
+                bridge.tell_raft(ToNode::Failures(Report::Executed { through: index, failures }))
+            }
+            false => bridge.set_applied(index),
         }
-        self.count(host);
-        self.are_met.set(self.has_risen.get());
-        if !self.are_met.get() && has_vote() {
-            self.are_counted.set(false);
-            host.survive_errors(false);
-        }
-        self.are_met.get()
+        !self.is_in_doubt()
+    }
+
+    pub fn is_in_doubt(&self) -> bool {
+        self.failures.get() > self.settled.get()
     }
 }
 
@@ -99,64 +143,84 @@ pub fn is_dispensable<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redisraft_model::bridge::ToRaft;
 
-    #[derive(Default)]
     struct Server {
         errors: Cell<u64>,
-        survives: Cell<bool>,
+        feed: FeedErrors,
+        bridge: Bridge,
     }
 
     impl Host for Server {
         fn replicated_errors(&self) -> u64 {
             self.errors.get()
         }
+    }
 
-        fn survive_errors(&self, survives: bool) {
-            self.survives.set(survives);
+    impl Server {
+        fn new() -> Server {
+            let bridge = Bridge::new(Box::new(|| {}), Box::new(|| {}));
+            Server { errors: Cell::new(5), feed: FeedErrors::default(), bridge }
+        }
+
+        /// Feeds a command at `offset` of entry 9, which has so many errors.
+        fn run(&self, command: Fed, offset: usize, errors: u64) -> Option<Span> {
+            let running = self.feed.before(self, command, Span::of_command(9, offset));
+            self.errors.update(|before| before + errors);
+            running
+        }
+
+        /// Ends the chunk. Returns the reported failures, or `None` if the entry counts as applied.
+        fn end(&self, settled: Option<u64>) -> Option<Vec<(u32, u32, Cause)>> {
+            let (is_applied, mut told) = (self.feed.applied(self, &self.bridge, 9, settled), Vec::new());
+            self.bridge.take_for_raft(&mut told);
+            assert_eq!((is_applied, self.bridge.applied() == 9), (told.is_empty(), told.is_empty()));
+            let ToRaft::Node(ToNode::Failures(Report::Executed { through: 9, failures })) = told.pop()?
+            else {
+                panic!("another message")
+            };
+            Some(failures.iter().map(|it| (it.span.first, it.span.last, it.cause)).collect())
         }
     }
 
-    /// Feeds a command that fails. Returns whether the server lives on.
-    fn fail(errors: &FeedErrors, server: &Server, command: Fed) -> bool {
-        errors.before(server, command);
-        server.errors.set(server.errors.get() + 1);
-        server.survives.get()
+    #[test]
+    fn each_failure_is_reported_with_its_command_or_its_whole_transaction() {
+        let server = Server::new();
+        server.run(Fed::Other, 0, 0);
+        server.run(Fed::Other, 10, 1);
+        assert_eq!(server.run(Fed::Multi, 20, 0).or(server.run(Fed::Unknown, 30, 1)), None);
+        assert_eq!(server.run(Fed::Exec, 40, 1), Some(Span { index: 9, first: 20, last: 40 }));
+        server.run(Fed::Other, 50, 0);
+        server.feed.skipped();
+        server.run(Fed::OtherDatabase, 60, 1);
+        let expected = [
+            (10, 10, Cause::Error),
+            (20, 40, Cause::NoCommand),
+            (50, 50, Cause::Skipped),
+            (60, 60, Cause::NoDatabase),
+        ];
+        assert_eq!(server.end(None), Some(expected.into()));
     }
 
     #[test]
-    fn a_learner_reports_an_error_once_and_none_of_another_module() {
-        let (errors, server) = (FeedErrors::default(), Server::default());
-        errors.begin(&server, true);
-        assert!(fail(&errors, &server, Fed::OfAnotherModule) && !errors.check(&server, || false));
-        assert!(fail(&errors, &server, Fed::Other) && fail(&errors, &server, Fed::OfAnotherModule));
-        assert!(errors.check(&server, || true) && !errors.check(&server, || true));
-        assert!(errors.are_met() && server.survives.get());
-        errors.begin(&server, true);
-        assert!(!errors.check(&server, || false) && !errors.are_met());
+    fn the_doubt_ends_only_when_the_feed_has_settled_every_failure() {
+        let server = Server::new();
+        server.run(Fed::Other, 0, 1);
+        server.end(None);
+        assert_eq!(server.end(None), Some(Vec::new()));
+        server.run(Fed::Other, 10, 1);
+        assert_eq!(server.end(Some(1)), Some(vec![(10, 10, Cause::Error)]));
+        assert_eq!(server.end(Some(2)), None);
     }
 
     #[test]
-    fn a_voter_survives_only_the_errors_of_other_modules() {
-        let (errors, server) = (FeedErrors::default(), Server::default());
-        errors.begin(&server, true);
-        assert!(!errors.check(&server, || true));
-        assert!(fail(&errors, &server, Fed::OfAnotherModule));
-        assert!(!fail(&errors, &server, Fed::Other) && !fail(&errors, &server, Fed::Unknown));
-    }
-
-    #[test]
-    fn a_transaction_may_fail_only_where_the_feed_allows_it() {
-        for fails_elsewhere in [false, true] {
-            let (errors, server) = (FeedErrors::default(), Server::default());
-            errors.begin(&server, true);
-            [Fed::Multi, Fed::OfAnotherModule, Fed::Exec]
-                .into_iter()
-                .for_each(|it| errors.before(&server, it));
-            errors.allow(&server, true);
-            server.errors.set(1);
-            errors.allow(&server, false);
-            server.errors.set(1 + u64::from(fails_elsewhere));
-            assert_eq!(errors.check(&server, || false), fails_elsewhere);
+    fn a_transaction_may_have_as_many_errors_as_on_the_leader() {
+        for (errors, has_failed) in [(0, false), (2, false), (3, true)] {
+            let server = Server::new();
+            server.run(Fed::Multi, 0, 0);
+            server.run(Fed::Exec, 10, errors);
+            server.feed.expect(2);
+            assert_eq!(server.end(None).is_some(), has_failed, "{errors}");
         }
     }
 }

@@ -5,6 +5,8 @@
 //! The lists come from the sources of Bloom, TimeSeries, JSON and Search 8.8, of Redis' vector sets, and of valkey-bloom,
 //! valkey-json and valkey-search. `redis/clients/module_writes.rs` carries this out.
 
+use redisraft_model::dataset::failures::KeyPositions;
+use redisraft_resp::Reply;
 use std::cell::Cell;
 
 /// A value is small if it takes at most so many bytes in memory, and in a dump.
@@ -25,7 +27,7 @@ pub enum Logs {
     Never,
     /// In place of the command, whatever their size.
     Instead,
-    /// After the command, if they are small. This and the next two are *corrections*: see [`is_correction`].
+    /// After the command, if they are small. This and the next two are *corrections*: see `model/effects/corrections.rs`.
     Always,
     /// If the command has created its key, whose properties come from the leader's settings.
     IfCreated,
@@ -117,7 +119,7 @@ impl Care {
 }
 
 /// Whether this error comes before a command has changed anything.
-fn is_refusal(error: &[u8]) -> bool {
+pub fn is_refusal(error: &[u8]) -> bool {
     [&b"NOPERM"[..], b"OOM", b"WRONGTYPE"].iter().any(|code| error.starts_with(code))
 }
 
@@ -129,47 +131,22 @@ pub fn place_of_time<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Option<usi
     given.is_none_or(|before| word(before + 2) == Some(b"*")).then_some(3)
 }
 
-/// The options of a `RESTORE` that is a correction. The repetition marks it, and means nothing to a server.
-pub const CORRECTION: [&[u8]; 3] = [b"ABSTTL", b"REPLACE", b"ABSTTL"];
-
-/// Whether a command of the log is a correction. A node skips it if it has that value already, because a dump may lack
-/// what ties a value to other keys.
-pub fn is_correction<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> bool {
-    word(0) == Some(b"RESTORE") && (4..).map_while(word).eq(CORRECTION)
+/// Where a command of a module has its keys, by its entry in the reply of `COMMAND`. Returns `None` if these may not be all
+/// keys that it reads or writes. The rules of TimeSeries and the indexes of Search reach others.
+pub fn key_positions(info: &Reply) -> Option<KeyPositions> {
+    let [name, _, flags, first, last, step, ..] = info.elements() else { return None };
+    let name = name.text()?.to_ascii_lowercase();
+    let reaches_others = ["ts.", "ft.", "_ft.", "raft."].iter().any(|module| name.starts_with(module));
+    let are_movable = flags.elements().iter().any(|flag| flag.bytes() == Some(b"movablekeys"));
+    let positions = KeyPositions { first: first.number()?, last: last.number()?, step: step.number()? };
+    (positions.first > 0 && !reaches_others && !are_movable).then_some(positions)
 }
 
-/// A command of the log, as far as its errors are concerned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fed {
-    Multi,
-    Exec,
-    OfAnotherModule,
-    /// This server lacks the command.
-    Unknown,
-    Other,
-}
-
-/// Tells which errors of the log's commands are harmless. A module may replicate a command that it has answered with an
-/// error, as Bloom does with a `BF.MADD` that fills a filter. A node that ended at that error would do so at every start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Leniency {
-    in_transaction: bool,
-    pub is_on: bool,
-}
-
-impl Leniency {
-    /// The state in which the server executes or queues the next command. An error while a transaction is queued would
-    /// discard all of it. While it runs, the feed says which of its commands may fail: see
-    /// `node/replication/expected_errors.rs`.
-    pub fn before(self, command: Fed) -> Leniency {
-        Leniency {
-            in_transaction: command == Fed::Multi || self.in_transaction && command != Fed::Exec,
-            is_on: command == Fed::OfAnotherModule && !self.in_transaction,
-        }
-    }
-
-    pub fn turned(self, is_on: bool) -> Leniency {
-        Leniency { is_on, ..self }
+/// The number of errors in a reply, at any depth.
+pub fn errors_in(reply: &Reply) -> u64 {
+    match reply {
+        Reply::Error(_) => 1,
+        other => other.elements().iter().map(errors_in).sum(),
     }
 }
 
@@ -272,28 +249,5 @@ mod tests {
         ] {
             assert_eq!(place_of_time(words(line)), expected, "{line}");
         }
-    }
-
-    #[test]
-    fn the_restore_of_a_client_is_no_correction() {
-        assert!(is_correction(words("RESTORE k 0 dump ABSTTL REPLACE ABSTTL")));
-        for line in
-            ["RESTORE k 0 dump ABSTTL REPLACE", "RESTORE k 0 dump", "SADD k 0 a ABSTTL REPLACE ABSTTL"]
-        {
-            assert!(!is_correction(words(line)), "{line}");
-        }
-    }
-
-    #[test]
-    fn only_commands_of_modules_may_fail_and_not_while_they_are_queued() {
-        use Fed::{Exec, Multi, OfAnotherModule as Module, Other, Unknown};
-        let log = [Other, Module, Other, Module, Multi, Other, Exec, Multi, Module, Other, Exec, Other];
-        let mut state = Leniency::default();
-        let mut after = |command| {
-            state = state.before(command);
-            u8::from(state.is_on)
-        };
-        assert_eq!(log.map(&mut after), [0, 1, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!([Module, Unknown].map(after), [1, 0]);
     }
 }

@@ -82,6 +82,8 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add("partial_rollbacks", status.rollback.partial);
     fields.add("full_rollbacks", status.rollback.full);
     fields.add("rollback_pending_keys", status.rollback.pending_keys);
+    fields.add("failed_commands", status.failures.failed_commands);
+    fields.add("open_losses", status.failures.losses.open.len());
     fields.add("transfers", status.handover.done);
     fields.add("failed_transfers", status.handover.failed);
     fields.add_flag("stalled", status.handover.stalled);
@@ -389,7 +391,7 @@ mod tests {
         snapshot_last_idx snapshot_last_term snapshot_size snapshot_time_secs snapshots_created snapshots_received \
         snapshot_in_progress snapshot_wanted_secs unloadable_dump proxy_reqs proxy_failed_reqs proxy_outstanding_reqs \
         proxy_recovered_reqs proxy_resent_reqs leader_changes \
-        partial_rollbacks full_rollbacks rollback_pending_keys transfers failed_transfers \
+        partial_rollbacks full_rollbacks rollback_pending_keys failed_commands open_losses transfers failed_transfers \
         stalled disk_stalls main_stalls held_clients held_bytes \
         released_batches failed_clients immediate_batches endorsed_batches follower_reads lease_ms_left corrupt_entries repaired_entries first_hole trusted \
         log_prepare_failures log_prepare_last_error \

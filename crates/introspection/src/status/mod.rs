@@ -223,6 +223,12 @@ impl<'s> Overview<'s> {
                 self.named(assessed.unheard()).filter(|other| assessed.answers() && other.answers());
             problems.extend(unheard.map(|other| format!("{addr} has no link to {}", other.member.addr)));
         }
+        if !self.status.failures.losses.open.is_empty() {
+            problems.push(
+                "answered writes may be lost, as no node could execute them: RAFT.STATUS names the keys"
+                    .into(),
+            );
+        }
         if has_leader && !self.status.former_voters.is_empty() {
             problems.push("a change of the membership is not committed yet".into());
         }

@@ -17,6 +17,7 @@ pub mod waiting;
 
 use crate::cluster::address::Addresses;
 use crate::dataset::digest::Digest;
+use crate::dataset::failures::{self, ModuleKeys};
 use crate::dataset::rollback::{Key, KeyState, Unread};
 use crate::dataset::slices::{self, Order, Slice};
 use crate::effects::touched::{Touched, Words};
@@ -154,10 +155,7 @@ pub enum ToNode {
         attempt: u64,
         offset: u64,
     },
-    /// A command in the fed entries up to `through` has failed.
-    NotExecuted {
-        through: Index,
-    },
+    Failures(failures::Report),
     /// The server has stopped, and its stream ends at `offset`. The reply is the entry of a parting dump, if one is of use.
     Parting {
         offset: u64,
@@ -215,6 +213,8 @@ pub enum AdminRequest {
     /// End the hold. The answer is the term and the last index, once that index is committed and the leadership is
     /// confirmed.
     ReleaseLog,
+    /// An operator has seen the losses up to this one.
+    Acknowledge { loss: u64 },
     /// Compare the datasets of all nodes.
     Compare,
 }
@@ -364,6 +364,11 @@ pub enum ToMain {
         attempt: u64,
         keys: Vec<Key>,
     },
+    /// Replicate the states of these keys at the end of this turn. The reply is `StatesLogged`.
+    LogStates {
+        epoch: Epoch,
+        keys: Vec<Key>,
+    },
     /// A rollback has ended, and the feed has left out effects on these keys.
     RolledBack {
         keys: Vec<Key>,
@@ -445,6 +450,7 @@ pub struct Bridge {
     /// See [`Bridge::take_has_released`].
     has_released: AtomicBool,
     pub touched: Touched,
+    pub module_keys: Mutex<Arc<ModuleKeys>>,
     /// Set once this server is in a group.
     pub relay: OnceLock<Relay>,
     pub group_messages: group_messages::GroupMessages,
@@ -502,6 +508,7 @@ impl Bridge {
             released_epoch: AtomicU64::new(0),
             has_released: AtomicBool::new(false),
             touched: Touched::default(),
+            module_keys: Mutex::default(),
             suspect_backups: backups::SuspectFiles::default(),
             findings: Default::default(),
             meters: Default::default(),

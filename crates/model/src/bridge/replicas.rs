@@ -55,4 +55,6 @@ pub enum Chunk {
     Entries(Vec<Bytes>),
     /// The log no longer holds the next entry.
     Purged,
+    /// Another stream begins, which starts from a snapshot.
+    Ended,
 }

@@ -1,5 +1,6 @@
 //! What the effects in the log do to keys.
 
 pub mod access;
+pub mod corrections;
 pub mod stream_options;
 pub mod touched;

@@ -2,6 +2,7 @@
 
 pub mod authors;
 pub mod carried;
+pub mod failures;
 pub mod implicit_deletions;
 pub mod notifications;
 pub mod origin;

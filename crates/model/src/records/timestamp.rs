@@ -20,6 +20,11 @@ impl Timestamp {
     /// The length of the payload. It is fixed, so that a search need not read entries of other lengths.
     pub const BYTES: usize = 107;
 
+    /// Whether this timestamp is the first of its stream.
+    pub fn begins_stream(&self) -> bool {
+        self.offset == Self::BYTES as u64
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let Timestamp { time_ms, origin, offset } = self;
         format!("{HEAD}time={time_ms:020} origin={origin:020} offset={offset:020}\r\n").into_bytes()

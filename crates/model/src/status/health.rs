@@ -14,7 +14,7 @@ pub const MAX_LAG_MS: u64 = 2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
     Cloned = 1,
-    /// Its server cannot execute the log or load the snapshot.
+    /// Its server cannot load the snapshot.
     Trouble = 2,
     DiskStalled = 3,
     /// The disk has no room for another file of the log.
@@ -23,6 +23,7 @@ pub enum Problem {
     Repairing = 5,
     NoLeader = 6,
     MainStalled = 7,
+    /// A comparison has found that, or its server has failed to execute a command.
     DatasetDiffers = 8,
     SelfTestFailed = 9,
     Loading = 10,
@@ -64,7 +65,7 @@ impl Problem {
             Problem::Repairing => "is repairing its log",
             Problem::NoLeader => "hears no leader",
             Problem::MainStalled => "has a stalled main thread",
-            Problem::DatasetDiffers => "has another dataset than the leader or the majority",
+            Problem::DatasetDiffers => "has a wrong dataset",
             Problem::SelfTestFailed => "has failed the self-test, and never leads",
             Problem::Loading => "is loading its dataset or changing its role",
             Problem::Executing => "has a server that is catching up",

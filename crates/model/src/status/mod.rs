@@ -11,6 +11,7 @@ pub mod timings;
 pub mod unanswered;
 
 use crate::cluster::node_role::NodeRole;
+use crate::dataset::failures::FailureStatus;
 use crate::dataset::rollback::RollbackStatus;
 use crate::server::version::Server;
 use redisraft_consensus::{Index, NodeId, Term};
@@ -353,6 +354,7 @@ pub struct Status {
     pub backup: backups::BackupStatus,
     pub comparison: ComparisonStatus,
     pub rollback: RollbackStatus,
+    pub failures: FailureStatus,
     /// The users and the listed settings belong to the cluster.
     pub shares_config: bool,
     /// A committed membership has the line `NEEDS groups`.

@@ -118,6 +118,12 @@ kinds! {
         States = 129 since 4,
         Refused = 130 since 4,
     }
+    Failure {
+        Keys = 136 since 5,
+        Snapshot = 137 since 5,
+        Refused = 138 since 5,
+        Mended = 139 since 5,
+    }
     Sharing {
         Ask = 160 since 3,
         Outcome = 161 since 3,

@@ -5,6 +5,7 @@
 use super::timings;
 use redisraft_consensus::Index;
 use redisraft_model::cluster::node_role::NodeRole;
+use redisraft_model::dataset::failures::Losses;
 use redisraft_model::records::notifications::Demand;
 use redisraft_model::server::version::Server;
 use redisraft_model::status::backups::{BackupMetadata, CopyJobStatus, REPORTED_POINTS};
@@ -53,6 +54,7 @@ pub struct NodeMetadata {
     pub timings: Option<Arc<Timings>>,
     /// As a leader it answers each request for a read index, and not only a node's newest. `false` before release 0.6.
     pub answers_each_ask: bool,
+    pub losses: Losses,
 }
 
 impl NodeMetadata {
@@ -131,6 +133,10 @@ impl NodeMetadata {
         if self.gateways.unlisted != 0 {
             text += &format!("\nunlisted_gateways={}", self.gateways.unlisted);
         }
+        if self.losses.acknowledged != 0 {
+            text += &format!("\nacknowledged_loss={}", self.losses.acknowledged);
+        }
+        text.extend(self.losses.open.iter().map(|loss| format!("\nloss={loss}")));
         text.extend(self.timings.as_deref().map(timings::to_lines));
         text
     }
@@ -191,6 +197,8 @@ impl NodeMetadata {
                     last.into_iter().for_each(|gateway| gateway.near = Some(near));
                 }
                 "unlisted_gateways" => Arc::make_mut(&mut metadata.gateways).unlisted = value.parse().ok()?,
+                "acknowledged_loss" => drop(metadata.losses.acknowledge(value.parse().ok()?)),
+                "loss" => drop(metadata.losses.add(&value.parse().ok()?)),
                 "timing" => {
                     timings::parse_into(Arc::make_mut(metadata.timings.get_or_insert_default()), value)?
                 }
@@ -232,6 +240,7 @@ fn add_gateway(listed: &mut Vec<GatewayMetadata>, value: &str) -> Option<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redisraft_model::dataset::failures::Loss;
     use redisraft_model::records::restore_point::PointName;
     use redisraft_model::status::preflight::Shortages;
 
@@ -276,6 +285,7 @@ mod tests {
             gateways: Arc::new(Gateways { listed: vec![gateway(server), gateway(None)], unlisted: 3 }),
             timings: Some(Arc::default()),
             answers_each_ask: true,
+            losses: Losses { acknowledged: 3, open: vec![Loss { number: 9, text: "rename of a b".into() }] },
         }
     }
 

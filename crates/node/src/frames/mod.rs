@@ -5,6 +5,7 @@
 
 mod comparison;
 mod entry;
+mod failure;
 mod fields;
 mod fork;
 mod health;
@@ -24,6 +25,7 @@ mod timings;
 use bytes::Bytes;
 pub use comparison::ComparisonFrame;
 pub use entry::EntryFrame;
+pub use failure::FailureFrame;
 pub use fork::ForkFrame;
 use kinds::Family;
 pub use membership::MembershipFrame;
@@ -70,6 +72,8 @@ pub enum Frame {
     Fork(ForkFrame),
     /// The states of the keys that a deposed leader rolls back.
     Rollback(RollbackFrame),
+    /// What a node asks for after its server has failed to execute a command.
+    Failure(FailureFrame),
 }
 
 impl Frame {
@@ -87,6 +91,7 @@ impl Frame {
             Frame::Presence(frame) => presence::encode(frame),
             Frame::Fork(frame) => fork::encode(frame),
             Frame::Rollback(frame) => rollback::encode(frame),
+            Frame::Failure(frame) => failure::encode(frame),
         }
     }
 
@@ -107,6 +112,7 @@ impl Frame {
             Family::Slices => slices::decode(kind, header, payload.bytes).map(Frame::Slices),
             Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
             Family::Fork => fork::decode(kind, header, payload.bytes).map(Frame::Fork),
+            Family::Failure => failure::decode(kind, header, payload.bytes).map(Frame::Failure),
             Family::Rollback => rollback::decode(kind, header, payload.bytes).map(Frame::Rollback),
             Family::Sharing => sharing::decode(kind, header, payload.bytes).map(Frame::Sharing),
             Family::Rotation => rotation::decode(kind, header, payload.bytes).map(Frame::Rotation),

@@ -38,11 +38,26 @@ pub(super) fn encode(frame: &RollbackFrame) -> Encoded {
         }
         RollbackFrame::Refused { reason } => (Kind::Refused, reason.clone()),
     };
-    let header = [&crc32fast::hash(&payload).to_le_bytes(), text.as_bytes()].concat();
-    Encoded { kind: kind as u8, header, payloads: vec![payload.into()] }
+    with_checksum(kind as u8, &text, payload)
 }
 
-fn put_key(out: &mut Vec<u8>, key: &Key) {
+/// A frame whose header has the checksum of `payload`, and then `text`.
+pub(super) fn with_checksum(kind: u8, text: &str, payload: Vec<u8>) -> Encoded {
+    let header = [&crc32fast::hash(&payload).to_le_bytes(), text.as_bytes()].concat();
+    Encoded { kind, header, payloads: vec![payload.into()] }
+}
+
+/// The text of a frame that [`with_checksum`] has made.
+pub(super) fn checked_text(kind: u8, header: &[u8], payload: &[u8]) -> Result<String, WireError> {
+    let mut header = Fields::new(kind, header);
+    let (expected, found) = (header.u32()?, crc32fast::hash(payload));
+    match expected == found {
+        true => Ok(String::from_utf8_lossy(header.rest()).into()),
+        false => Err(WireError::PayloadChecksum { kind, expected, found }),
+    }
+}
+
+pub(super) fn put_key(out: &mut Vec<u8>, key: &Key) {
     out.extend(key.database.to_le_bytes());
     put_bytes(out, &key.name);
 }
@@ -55,23 +70,21 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// # Errors
 /// The bytes are not in the form that [`encode`] writes.
 pub(super) fn decode(kind: u8, header: &[u8], payload: &Bytes) -> Result<RollbackFrame, WireError> {
-    let mut header = Fields::new(kind, header);
-    let (expected, found) = (header.u32()?, crc32fast::hash(payload));
-    if expected != found {
-        return Err(WireError::PayloadChecksum { kind, expected, found });
-    }
-    let (text, mut fields) = (String::from_utf8_lossy(header.rest()), Fields::new(kind, payload));
+    let (text, mut fields) = (checked_text(kind, header, payload)?, Fields::new(kind, payload));
     let frame = match Kind::try_from(kind)? {
         Kind::Ask => RollbackFrame::Ask { server: text.parse().ok(), keys: list(&mut fields, key)? },
         Kind::States => RollbackFrame::States { at: fields.position()?, states: list(&mut fields, state)? },
-        Kind::Refused => RollbackFrame::Refused { reason: text.into() },
+        Kind::Refused => RollbackFrame::Refused { reason: text },
     };
     fields.end()?;
     Ok(frame)
 }
 
 /// Reads the items up to the end, or up to their limit.
-fn list<T>(fields: &mut Fields, item: fn(&mut Fields) -> Result<T, WireError>) -> Result<Vec<T>, WireError> {
+pub(super) fn list<T>(
+    fields: &mut Fields,
+    item: fn(&mut Fields) -> Result<T, WireError>,
+) -> Result<Vec<T>, WireError> {
     std::iter::from_fn(|| (!fields.is_empty()).then(|| item(fields))).take(MAX_ASKED_KEYS).collect()
 }
 
@@ -80,7 +93,7 @@ fn bytes(fields: &mut Fields) -> Result<Vec<u8>, WireError> {
     Ok(fields.take(length)?.to_vec())
 }
 
-fn key(fields: &mut Fields) -> Result<Key, WireError> {
+pub(super) fn key(fields: &mut Fields) -> Result<Key, WireError> {
     Ok(Key { database: fields.u32()?, name: bytes(fields)? })
 }
 

@@ -361,6 +361,15 @@ impl Node {
         }
     }
 
+    /// Starts a hand-over to `target`, unless one is in progress or has failed a moment ago.
+    pub(crate) fn hand_over_unless_busy<W: World>(&mut self, world: &W, target: NodeId) {
+        if self.leadership.handover.take_offer(world.now_us())
+            && let Err(reason) = self.begin_handover(world, Some(target))
+        {
+            log::warn!("leadership cannot be handed over: {reason}");
+        }
+    }
+
     /// The voter that should take over from this node now, because of their servers' versions.
     fn more_compatible_successor<W: World>(&mut self, world: &W, now_us: u64) -> Option<NodeId> {
         let serves = self.raft.role() == Role::Leader && self.server.serves();

@@ -9,8 +9,9 @@
 //!
 //! * a learner, to the leader;
 //! * a node with a [`NodeRole`], because a peer ignores metadata until its log names the sender;
-//! * a node whose [`Preflight`] check has ever found something, because a peer that misses the end of an ineligibility
-//!   would avoid that node for ever;
+//! * a node whose [`Preflight`] check has ever found something, or that has had trouble, because a peer that misses the
+//!   end of that would avoid the node for ever;
+//! * a node that knows of a loss, which all must learn;
 //! * a node whose gateways want notifications, because that demand expires.
 //!
 //! On a real server every node repeats them in effect, because its timings change each second. Backups and the status
@@ -19,6 +20,7 @@
 use crate::frames::NodeMetadata;
 use redisraft_consensus::{Index, NodeId};
 use redisraft_model::cluster::node_role::NodeRole;
+use redisraft_model::dataset::failures::Losses;
 use redisraft_model::records::notifications::Demand;
 use redisraft_model::server::version::Server;
 use redisraft_model::status::backups::BackupMetadata;
@@ -49,6 +51,7 @@ pub(super) struct View<'a> {
     pub gateways: &'a Arc<Gateways>,
     /// The timings change once a second. In between, they are recognized as unchanged by comparing pointers.
     pub timings: &'a Option<Arc<Timings>>,
+    pub losses: &'a Losses,
 }
 
 impl View<'_> {
@@ -66,6 +69,7 @@ impl View<'_> {
             notifications: metadata.notifications.unwrap_or_default(),
             gateways: &metadata.gateways,
             timings: &metadata.timings,
+            losses: &metadata.losses,
         }
     }
 
@@ -89,6 +93,7 @@ impl View<'_> {
             gateways: self.gateways.clone(),
             timings: self.timings.clone(),
             answers_each_ask: true,
+            losses: self.losses.clone(),
         }
     }
 }
@@ -111,7 +116,9 @@ impl Broadcast {
     }
 
     pub fn sent(&mut self, metadata: NodeMetadata, now_us: u64) {
-        self.has_had_finding |= metadata.preflight != Preflight::default();
+        self.has_had_finding |= metadata.preflight != Preflight::default()
+            || !metadata.trouble.is_empty()
+            || metadata.losses != Losses::default();
         (self.sent, self.sent_us) = (metadata, now_us);
     }
 }

@@ -243,7 +243,7 @@ impl Node {
         world.bridge().disk_free_bytes().is_some_and(|free| free < segment_bytes)
     }
 
-    fn hears_other_leader(&self, now_us: u64) -> bool {
+    pub(crate) fn hears_other_leader(&self, now_us: u64) -> bool {
         let timeout_us = self.settings.election_timeout_ms * 1000;
         self.raft.leader_silence_us(now_us).is_some_and(|silent_us| silent_us <= timeout_us)
     }
@@ -255,7 +255,7 @@ impl Node {
         let has_full_disk = self.has_full_disk(world);
         let has = |problem: &Problem| match problem {
             Problem::Cloned => self.clones.is_clone(),
-            Problem::Trouble => !self.server.trouble.is_empty(),
+            Problem::Trouble => !self.server.trouble.is_empty() && !self.server.failures.is_in_doubt(),
             Problem::DiskStalled => self.leadership.watchdog.stalls().disk,
             Problem::DiskFull => has_full_disk,
             Problem::Repairing => {
@@ -265,7 +265,10 @@ impl Node {
             }
             Problem::NoLeader => self.raft.role() != Role::Leader && !self.hears_other_leader(now_us),
             Problem::MainStalled => self.leadership.watchdog.stalls().main,
-            Problem::DatasetDiffers => self.repair.datasets.differs() && !self.repair.datasets.is_unproven(),
+            Problem::DatasetDiffers => {
+                self.server.failures.is_in_doubt()
+                    || self.repair.datasets.differs() && !self.repair.datasets.is_unproven()
+            }
             Problem::SelfTestFailed => self.leadership.is_unfit(),
             Problem::Loading => !self.is_serving() || self.repair.datasets.is_unproven(),
             Problem::Executing => lag_ms.is_none_or(|lag_ms| lag_ms > MAX_LAG_MS),
@@ -287,6 +290,7 @@ impl Node {
 /// The exchange of metadata.
 impl Node {
     pub(crate) fn on_metadata(&mut self, from: NodeId, metadata: NodeMetadata) {
+        self.server.failures.on_losses(&metadata.losses);
         if self.peers.records.on_metadata(from, metadata, &self.membership.peer_addresses(self.committed)) {
             self.reports.touch();
         }
@@ -347,6 +351,7 @@ impl Node {
             notifications: self.taps.demand(world.now_us()),
             gateways: &self.findings().gateways,
             timings: &self.findings().timings,
+            losses: &self.server.failures.status().losses,
         }
     }
 }

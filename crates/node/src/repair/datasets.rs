@@ -734,6 +734,7 @@ impl Node {
             || self.repair.datasets.cause() == Some(Cause::Wrong)
             || self.repair.versions.abstains(self.repair.datasets.is_in_doubt())
             || self.leadership.is_unfit()
+            || self.server.failures.abstains()
     }
 }
 

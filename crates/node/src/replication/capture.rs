@@ -25,6 +25,7 @@ use redisraft_model::bridge::FINAL_SEQUENCE;
 use redisraft_model::effects::touched::{Words, is_message};
 use redisraft_model::limits::WHOLE_TURN_BYTES;
 use redisraft_model::records::authors;
+use redisraft_model::records::failures::Record;
 use redisraft_model::records::receipts::{is_control_record, split_control_record};
 use redisraft_net::limits::LONG_COMMAND_BYTES;
 use redisraft_resp::CommandWalk;
@@ -435,7 +436,7 @@ impl Capture {
         // The length tells nearly all effects apart before any byte is compared.
         Ok(match name.len() {
             4 if self.keeps_turns_whole && is_control_record(command) => Command::Receipts,
-            4 if name.eq_ignore_ascii_case(b"PING") => Command::Skip,
+            4 if name.eq_ignore_ascii_case(b"PING") && Record::decode(command).is_none() => Command::Skip,
             4 if name.eq_ignore_ascii_case(b"EXEC") => Command::Exec,
             5 if name.eq_ignore_ascii_case(b"MULTI") => Command::Multi,
             6 if name.eq_ignore_ascii_case(b"SELECT") => {

@@ -1,15 +1,10 @@
-//! Finds the commands that fail although their log is sound. Any other error ends a voter's server
-//! (`frontend/replay/feed_errors.rs`).
+//! Finds the commands that fail although their log is sound.
 //!
-//! * Another module may replicate a command that it has answered with an error. The filter sees that command only when
-//!   a transaction queues it. So in a transaction the feed puts `RAFT.EFFECT ERRORS ALLOW` before such commands, and
-//!   `RAFT.EFFECT ERRORS FORBID` behind them.
-//! * If a script's `MOVE` or `COPY` finds an expired key in the target database, Valkey since 8.1 replicates it in that
-//!   database. Release 0.1 logged this, and the log does not say which database was the source. The server refuses a
-//!   command whose source is its target, so no other leader logs one, and the feed leaves it out.
+//! If a script's `MOVE` or `COPY` finds an expired key in the target database, Valkey since 8.1 replicates it in that
+//! database. Release 0.1 logged this, and the log does not say which database was the source. The server refuses a
+//! command whose source is its target, so no other leader logs one, and the feed leaves it out.
 
 use redisraft_model::effects::stream_options::is_option;
-use redisraft_model::effects::touched::Touched;
 use redisraft_text::number;
 
 /// Follows the commands of one feed.
@@ -17,8 +12,6 @@ use redisraft_text::number;
 pub struct ExpectedErrors {
     /// Each entry begins and ends in database 0.
     database: u64,
-    in_transaction: bool,
-    are_allowed: bool,
 }
 
 /// Whether [`ExpectedErrors::is_misplaced`] needs all words of this command.
@@ -27,21 +20,11 @@ pub fn crosses_databases(name: &[u8]) -> bool {
 }
 
 impl ExpectedErrors {
-    /// Takes the next command. Returns the argument of the `RAFT.EFFECT ERRORS` that must precede it, if one must.
-    pub fn before<'w>(
-        &mut self,
-        word: impl Fn(usize) -> Option<&'w [u8]>,
-        modules: &Touched,
-    ) -> Option<&'static [u8]> {
-        let name = word(0)?;
-        if name.eq_ignore_ascii_case(b"SELECT") {
+    /// Takes the next command.
+    pub fn before<'w>(&mut self, word: impl Fn(usize) -> Option<&'w [u8]>) {
+        if word(0).is_some_and(|name| name.eq_ignore_ascii_case(b"SELECT")) {
             self.database = word(1).and_then(number).unwrap_or(self.database);
-        } else if name.eq_ignore_ascii_case(b"MULTI") || name.eq_ignore_ascii_case(b"EXEC") {
-            self.in_transaction = name.eq_ignore_ascii_case(b"MULTI");
         }
-        let may_fail = self.in_transaction && modules.is_of_another_module(name);
-        let has_changed = std::mem::replace(&mut self.are_allowed, may_fail) != may_fail;
-        has_changed.then_some(if may_fail { b"ALLOW" } else { b"FORBID" })
     }
 
     /// Whether this is a `MOVE` or `COPY` of a key onto itself, in the database that it names.
@@ -67,25 +50,6 @@ mod tests {
     }
 
     #[test]
-    fn in_a_transaction_only_the_commands_of_other_modules_may_fail() {
-        let (mut errors, modules) = (ExpectedErrors::default(), Touched::default());
-        modules.add_foreign(["bf.madd", "ft.create", "raft.once"].into_iter().map(Vec::from));
-        for (line, switch) in [
-            ("BF.MADD f 1", None),
-            ("MULTI", None),
-            ("SET a 1", None),
-            ("BF.MADD f 1", Some("ALLOW")),
-            ("_FT.CREATE index", None),
-            ("RAFT.ONCE", Some("FORBID")),
-            ("bf.madd f 1", Some("ALLOW")),
-            ("EXEC", Some("FORBID")),
-            ("BF.MADD f 1", None),
-        ] {
-            assert_eq!(errors.before(words(line), &modules), switch.map(str::as_bytes), "{line}");
-        }
-    }
-
-    #[test]
     fn only_a_key_that_goes_onto_itself_is_misplaced() {
         let mut errors = ExpectedErrors::default();
         for (line, is_misplaced) in [
@@ -102,7 +66,7 @@ mod tests {
             ("COPY k k", false),
             ("SET k 1", false),
         ] {
-            errors.before(words(line), &Touched::default());
+            errors.before(words(line));
             assert_eq!(errors.is_misplaced(words(line)), is_misplaced, "{line}");
         }
     }

@@ -13,10 +13,10 @@
 //! The stream has exact offsets. After a lost connection the server asks for the next byte. It is served from the
 //! retained chunks, or by a full resync if they are gone.
 
-use super::translator::{Messages, Output, Source, Translator};
+use super::translator::{Messages, Output, Payloads, Source, Translator};
 use bytes::Bytes;
 use redisraft_consensus::Index;
-use redisraft_model::effects::touched::Touched;
+use redisraft_model::dataset::failures::Span;
 use std::collections::VecDeque;
 
 /// Bytes sent and not yet applied by Redis: beyond it the feed waits, so memory stays bounded.
@@ -133,12 +133,12 @@ impl Feed {
     }
 
     /// Begins the next chunk: `payloads` are those of the entries `next..=last` that have effects. A chunk that
-    /// restores keys has no entry. Without `is_exact`, keys are still dirty after it.
-    pub fn begin_chunk(&mut self, payloads: Vec<Bytes>, last: Index, is_exact: bool) {
+    /// restores keys has no entry. Without `is_exact`, keys are still dirty after it. The spans `crashes` are left out.
+    pub fn begin_chunk(&mut self, payloads: Payloads, last: Index, is_exact: bool, crashes: &[Span]) {
         assert!(last + 1 >= self.next, "feed goes forward: {last} after {}", self.next);
         assert!(self.is_between_chunks(), "the previous chunk has not ended");
         let messages = if last <= self.silent_through { Messages::LeaveOut } else { Messages::Deliver };
-        self.begun = Some(Begun { source: Source::new(payloads, messages), last, is_exact });
+        self.begun = Some(Begun { source: Source::new(payloads, messages, crashes), last, is_exact });
     }
 
     pub fn is_between_chunks(&self) -> bool {
@@ -146,11 +146,10 @@ impl Feed {
     }
 
     /// The next megabyte or so of the current chunk. The limit keeps a long chunk from blocking the thread.
-    /// `modules` knows the commands of other modules.
-    pub fn go_on(&mut self, modules: &Touched) -> Vec<Bytes> {
+    pub fn go_on(&mut self) -> Vec<Bytes> {
         let Some(Begun { mut source, last, is_exact }) = self.begun.take() else { return Vec::new() };
         let mut out = Output::with_capacity(COPIED_BYTES);
-        self.commands.translate(&mut source, modules, &mut out);
+        self.commands.translate(&mut source, &mut out);
         if source.is_over() {
             let mut applied = Vec::with_capacity(64);
             match is_exact {
@@ -160,7 +159,7 @@ impl Feed {
                 ),
                 false => redisraft_resp::encode_command(
                     &mut applied,
-                    &[self.commands.token(), b"REPLCONF", b"GETACK", b"*"],
+                    &[&self.commands.token(Span::default()), b"REPLCONF", b"GETACK", b"*"],
                 ),
             }
             out.copy(&applied);
@@ -176,9 +175,17 @@ impl Feed {
     pub fn begin(&mut self, index: Index) -> Bytes {
         let index_text = index.to_string();
         let mut out = Vec::with_capacity(128);
-        redisraft_resp::encode_command(&mut out, &[self.commands.token(), b"SELECT", b"0"]);
+        redisraft_resp::encode_command(&mut out, &[&self.commands.token(Span::default()), b"SELECT", b"0"]);
         redisraft_resp::encode_command(&mut out, &[b"RAFT.APPLIED", index_text.as_bytes()]);
         self.push(out.into(), index)
+    }
+
+    /// The command that tells the server that its first `failures` are settled.
+    pub fn settle(&mut self, failures: u64) -> Bytes {
+        assert!(self.is_between_chunks(), "a doubt must not end inside a chunk");
+        let ([index, failures], mut out) = ([self.next - 1, failures].map(|it| it.to_string()), Vec::new());
+        redisraft_resp::encode_command(&mut out, &[b"RAFT.APPLIED", index.as_bytes(), failures.as_bytes()]);
+        self.push(out.into(), self.next)
     }
 
     /// The command that makes the server dump its dataset, which then holds all entries before `next`.
@@ -238,12 +245,21 @@ mod tests {
     impl Feed {
         /// A chunk from its first byte to its last.
         fn chunk(&mut self, payloads: &[Bytes], last: Index) -> Bytes {
-            self.begin_chunk(payloads.to_vec(), last, true);
+            self.begin_chunk(
+                payloads.iter().map(|payload| (last, payload.clone())).collect(),
+                last,
+                true,
+                &[],
+            );
             let mut bytes = Vec::new();
             while !self.is_between_chunks() {
-                bytes.extend(self.go_on(&Touched::default()).concat());
+                bytes.extend(self.go_on().concat());
             }
             bytes.into()
+        }
+
+        fn plain_chunk(&mut self, payloads: &[Bytes], last: Index) -> Vec<u8> {
+            super::super::translator::without_spans(&self.chunk(payloads, last), "tok")
         }
     }
 
@@ -254,7 +270,7 @@ mod tests {
     #[test]
     fn commands_get_the_token_and_a_chunk_ends_with_applied() {
         let payload = Bytes::from([SET, DEL].concat());
-        let bytes = feed().chunk(&[payload], 6);
+        let bytes = feed().plain_chunk(&[payload], 6);
         let expected = b"*4\r\n$3\r\ntok\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n*3\r\n$3\r\ntok\r\n$3\r\nDEL\r\n$1\r\nk\r\n*2\r\n$12\r\nRAFT.APPLIED\r\n$1\r\n6\r\n";
         assert_eq!(&bytes[..], &expected[..]);
     }
@@ -273,11 +289,14 @@ mod tests {
         assert_eq!((feed.chunk_end(6), feed.chunk_end(9)), (6, 7));
         let applied = |last: &[u8]| encoded(&[b"RAFT.APPLIED", last]);
         let delete = encoded(&[b"tok", b"DEL", b"k"]);
-        assert_eq!(feed.chunk(&payloads, 7), [&delete[..], &applied(b"7")].concat());
+        assert_eq!(feed.plain_chunk(&payloads, 7), [&delete[..], &applied(b"7")].concat());
         assert_eq!(feed.chunk_end(9), 9);
         let messages =
             [encoded(&[b"tok", b"publish", b"c", b"m"]), encoded(&[b"tok", b"SPUBLISH", b"c", b"m"])];
-        assert_eq!(feed.chunk(&payloads, 9), [&messages.concat()[..], &delete, &applied(b"9")].concat());
+        assert_eq!(
+            feed.plain_chunk(&payloads, 9),
+            [&messages.concat()[..], &delete, &applied(b"9")].concat()
+        );
         let mut feed = Feed::anew(b"tok".to_vec(), "r".repeat(40), 5, 7);
         feed.truncated(6);
         assert_eq!(feed.chunk_end(9), 5, "6 and 7 are other entries now");

@@ -140,13 +140,14 @@ impl FollowerReads {
 impl LocalServer {
     /// Puts the reads into the feed, at a position of the log that is committed and not before their index (N6).
     fn grant<W: World>(&mut self, world: &mut W, commit: Index) {
+        let is_exact = self.is_exact();
         let ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) =
             &mut self.role
         else {
             return;
         };
         // The dataset of a former leader may be ahead of the commit index, or have dirty keys (L5).
-        let may_read = feed.is_between_chunks() && feed.next() <= commit + 1 && self.rollback.is_exact();
+        let may_read = feed.is_between_chunks() && feed.next() <= commit + 1 && is_exact;
         if let Some(grant) = may_read.then(|| self.follower_reads.take_due(feed.next())).flatten() {
             let bytes = feed.read(grant.through);
             world.feed_write(bytes);

@@ -4,11 +4,12 @@ use super::LocalServer;
 use super::feed::{CHUNK_BYTES, Feed, WINDOW_BYTES};
 use super::role::{DatasetPosition, Following, Idle, ServerRole};
 use super::rollback::{self, Leader, Rollback};
+use super::translator::Payloads;
 use crate::frames::{Frame, RollbackFrame, kinds};
 use crate::{Fatal, Node, World};
-use bytes::Bytes;
 use redisraft_consensus::{Index, Role};
 use redisraft_model::bridge::ToMain;
+use redisraft_model::records::failures::Record;
 use redisraft_storage::log::{Kind, LogError};
 use std::ops::RangeInclusive;
 
@@ -122,7 +123,7 @@ impl Node {
             return Ok(());
         };
         let now_us = world.now_us();
-        feed.applied(world.bridge().applied());
+        feed.applied(world.bridge().applied().max(self.server.failures.executed()));
         if world.bridge().applied() > 0 && attempts.succeeded() {
             self.server.trouble.clear();
             self.reports.touch();
@@ -140,9 +141,13 @@ impl Node {
             if let Some(commands) =
                 feed.is_between_chunks().then(|| rollback.restore(position, committed_term)).flatten()
             {
-                feed.begin_chunk(vec![commands], position, rollback.is_exact());
+                feed.begin_chunk(vec![(0, commands)], position, rollback.is_exact(), &[]);
             }
             if feed.is_between_chunks() {
+                if let Some(failures) = self.server.failures.take_settled() {
+                    world.feed_write(feed.settle(failures));
+                    self.server.follower_reads.feed_replaced(); // the server has ignored the reads meanwhile
+                }
                 let end = end.min(rollback.feed_limit());
                 if feed.next() > end || is_full(feed, world) {
                     break;
@@ -155,11 +160,13 @@ impl Node {
                     break; // the next entry must first be repaired or read
                 }
                 assert!(last <= commit, "N1: entry {last} is not committed (commit {commit})");
-                let Some(payloads) = rollback.sift(payloads) else { break };
-                feed.begin_chunk(payloads, last, rollback.is_exact());
+                payloads.iter().for_each(|(index, payload)| self.server.failures.on_entry(*index, payload));
+                self.server.failures.fed(last);
+                let Some(payloads) = sift(rollback, payloads) else { break };
+                feed.begin_chunk(payloads, last, rollback.is_exact(), self.server.failures.crashes());
                 self.server.delivery.fed(last);
             }
-            for bytes in feed.go_on(&world.bridge().touched) {
+            for bytes in feed.go_on() {
                 written += bytes.len();
                 world.feed_write(bytes);
             }
@@ -254,6 +261,7 @@ impl Node {
         match &mut self.server.role {
             ServerRole::Following(following) => {
                 following.holds = None;
+                self.server.failures.dataset_dropped();
                 if self.server.rollback.is_partial() {
                     self.server.rollback.reload();
                 }
@@ -326,6 +334,18 @@ fn mark_entries_dirty<W: World>(rollback: &mut Rollback, world: &W, indexes: Ran
     }
 }
 
+/// What to feed of these entries, or `None` if the feed is over. What a rollback leaves of an entry has no index.
+fn sift(rollback: &mut Rollback, payloads: Payloads) -> Option<Payloads> {
+    if rollback.is_exact() {
+        return Some(payloads);
+    }
+    if payloads.iter().any(|(_, payload)| matches!(Record::decode(payload), Some(Record::Lost(_)))) {
+        rollback.give_up("the log goes on with a loss");
+    }
+    let left = rollback.sift(payloads.into_iter().map(|(_, payload)| payload).collect())?;
+    Some(left.into_iter().map(|payload| (0, payload)).collect())
+}
+
 /// Whether the feed's window is full. If so, the bridge wakes this thread when the server makes progress.
 fn is_full<W: World>(feed: &mut Feed, world: &W) -> bool {
     if feed.outstanding() >= WINDOW_BYTES {
@@ -337,7 +357,7 @@ fn is_full<W: World>(feed: &mut Feed, world: &W) -> bool {
 
 /// Reads the entries of the next chunk. Returns their payloads, the index of the last one, and whether the entry
 /// after it is damaged.
-fn gather<W: World>(world: &W, from: u64, to: u64) -> Result<(Vec<Bytes>, u64, bool), Fatal> {
+fn gather<W: World>(world: &W, from: u64, to: u64) -> Result<(Payloads, u64, bool), Fatal> {
     let (mut payloads, mut bytes, mut last) = (Vec::new(), 0, from - 1);
     while last < to && bytes < CHUNK_BYTES {
         let entry = match world.read_soon(last + 1) {
@@ -349,7 +369,7 @@ fn gather<W: World>(world: &W, from: u64, to: u64) -> Result<(Vec<Bytes>, u64, b
         last += 1;
         if entry.kind == Kind::Normal {
             bytes += entry.payload.len();
-            payloads.push(entry.payload);
+            payloads.push((last, entry.payload));
         }
     }
     Ok((payloads, last, false))

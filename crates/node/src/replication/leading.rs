@@ -80,7 +80,7 @@ impl Node {
             return; // G2
         }
         world.bridge().want_applied(last);
-        if world.bridge().applied() < last {
+        if world.bridge().applied() < last || self.server.failures.is_in_doubt() {
             return;
         }
         assert_eq!(world.bridge().applied(), last, "N2: the dataset is ahead of the log");
@@ -267,14 +267,14 @@ impl Node {
         mut pieces: Vec<Piece>,
         published: Published,
     ) -> Result<(), Fatal> {
+        let own_entry = |payload: Vec<u8>| {
+            Piece::Effects(Effects { crc: crc32fast::hash(&payload), payload: payload.into() })
+        };
+        pieces.splice(..0, self.take_failure_records().into_iter().map(own_entry));
         if let Some(timestamp) =
             self.due_timestamp(world, pieces.iter().any(|piece| effects(piece).is_some()))?
         {
-            let payload = timestamp.encode();
-            pieces.insert(
-                0,
-                Piece::Effects(Effects { crc: crc32fast::hash(&payload), payload: payload.into() }),
-            );
+            pieces.insert(0, own_entry(timestamp.encode()));
         }
         let payloads: Vec<Effects> = pieces.iter().filter_map(effects).cloned().collect();
         if payloads.iter().any(|effects| effects.len() > MAX_ENTRY_BYTES) {

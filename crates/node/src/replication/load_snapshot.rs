@@ -54,6 +54,11 @@ pub struct Attempts {
 }
 
 impl Attempts {
+    /// The server is not given a dataset, however often it asks.
+    pub fn never() -> Attempts {
+        Attempts { load_at_us: Some(u64::MAX), ..Attempts::default() }
+    }
+
     fn begin(&mut self) {
         self.begun = self.begun.saturating_add(1);
         self.format.clear();
@@ -146,25 +151,6 @@ impl Node {
         }
     }
 
-    /// A command in the entries up to `through` has failed, so the dataset differs from the log. The feed stops for
-    /// good: only a restart with other settings, modules or another version can help.
-    pub fn on_not_executed<W: World>(&mut self, world: &mut W, through: Index) {
-        let ServerRole::Following(following) = &mut self.server.role else { return };
-        let refused = format!(
-            "the server cannot execute what the log holds up to entry {through}: its own log names the command after \
-             'sending an error'. Start it with the settings, modules and version of the others"
-        );
-        log::error!("{refused}");
-        following.attempts = Attempts { load_at_us: Some(u64::MAX), ..Attempts::default() };
-        (following.feed, following.loading, following.holds) = (None, None, None);
-        following.connected = false;
-        world.feed_close();
-        self.snapshots.feed_replaced();
-        self.repair.datasets.feed_replaced();
-        self.server.follower_reads.feed_replaced();
-        self.set_trouble(refused);
-    }
-
     /// Sets [`LocalServer::trouble`], and has it published.
     pub(crate) fn set_trouble(&mut self, trouble: String) {
         self.server.trouble = trouble;
@@ -192,6 +178,7 @@ impl Node {
         self.server.follower_reads.feed_replaced();
         self.server.loads += 1;
         self.server.rollback.dataset_dropped();
+        self.server.failures.dataset_dropped();
         self.server.delivery.applied(world.bridge().applied());
         world.bridge().reset_applied(0);
         world.bridge().tell_main(ToMain::Empty { load: self.server.loads, is_long });

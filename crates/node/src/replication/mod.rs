@@ -27,6 +27,7 @@ mod conversion;
 mod delivery;
 mod deposed;
 mod expected_errors;
+mod failures;
 pub mod feed;
 mod follower_reads;
 mod following;
@@ -40,20 +41,26 @@ mod questions;
 mod read_requests;
 mod role;
 mod rollback;
-mod translator;
+pub(crate) mod translator;
 mod witness;
 
-use crate::frames::RollbackFrame;
+use crate::frames::{Frame, RollbackFrame, kinds};
 use crate::{Fatal, Node, World};
 pub(crate) use batches::Held;
+use bytes::Bytes;
 use commit_notices::CommitNotices;
 use delivery::Delivery;
 use deposed::Deposed;
+use failures::{Effect, Failures, Leader, Read, View, Voters, answering};
 use follower_reads::FollowerReads;
+use load_snapshot::Attempts;
 use outage::Outage;
-use redisraft_consensus::{Index, Input, NodeId};
-use redisraft_model::bridge::ToMain;
+use redisraft_consensus::{Index, Input, NodeId, Role};
+use redisraft_model::bridge::{Answer, RequestId, ToMain};
+use redisraft_model::dataset::failures::{Note, Report};
+use redisraft_model::records::failures::Record;
 use redisraft_model::tap::Heard;
+use redisraft_storage::log::{Entry, Kind};
 use role::{Following, Idle, ServerRole};
 use rollback::{Rollback, answering::Answering};
 use witness::LastDataset;
@@ -77,6 +84,9 @@ pub(super) struct LocalServer {
     pub follower_reads: FollowerReads,
     pub rollback: Rollback,
     pub answering: Answering,
+    pub failures: Failures,
+    /// The next timestamp begins a new stream for external replicas.
+    pub restarts_stream: bool,
     pub messages: messages::Messages,
     delivery: Delivery,
     pub commit_notices: CommitNotices,
@@ -86,7 +96,13 @@ pub(super) struct LocalServer {
 
 impl LocalServer {
     /// `nonce` tells this process's read requests from those of an earlier one. The log ends at entry `last`.
-    pub fn new(feed_token: Vec<u8>, nonce: u64, is_witness: bool, last: Index) -> LocalServer {
+    pub fn new(
+        feed_token: Vec<u8>,
+        nonce: u64,
+        is_witness: bool,
+        last: Index,
+        notes: Vec<Note>,
+    ) -> LocalServer {
         LocalServer {
             role: if is_witness { ServerRole::Idle(Idle::Unconnected) } else { ServerRole::fresh() },
             deposed: None,
@@ -99,6 +115,8 @@ impl LocalServer {
             follower_reads: FollowerReads::new(nonce),
             rollback: Rollback::default(),
             answering: Answering::default(),
+            failures: Failures::new(notes),
+            restarts_stream: false,
             messages: Default::default(),
             delivery: Delivery::new(last),
             commit_notices: CommitNotices::default(),
@@ -127,6 +145,7 @@ impl LocalServer {
             .deadline_us()
             .min(self.follower_reads.deadline_us())
             .min(self.rollback.deadline_us())
+            .min(self.failures.deadline_us())
             .min(deposed_us)
             .min(self.commit_notices.deadline_us())
     }
@@ -200,4 +219,191 @@ impl Node {
             && self.committed >= self.reports.lag.leader_commit;
         self.server.last_dataset.check(others, are_current)
     }
+}
+
+/// No client waits for the answer to this request.
+const NOBODY: RequestId = RequestId::MAX;
+
+/// Gives [`Failures`] its view of the node, and carries its effects out.
+impl Node {
+    pub(crate) fn on_failure_report<W: World>(&mut self, world: &mut W, report: Report) -> Result<(), Fatal> {
+        match report {
+            // Without a feed the report is about a dataset that is being dropped.
+            Report::Executed { .. } if self.server.fed_index().is_none() => Ok(()),
+            Report::Executed { through, failures } => {
+                self.server.failures.on_executed(through, failures);
+                Ok(())
+            }
+            Report::StatesLogged { epoch, bytes } => {
+                let effects = self.server.failures.answering.on_logged(epoch, bytes, world.now_us());
+                self.carry_out_for_failures(world, effects)
+            }
+        }
+    }
+
+    /// `RAFT.CLUSTER ACKNOWLEDGE`.
+    pub(crate) fn on_acknowledge<W: World>(&mut self, world: &mut W, request_id: RequestId, loss: u64) {
+        let answer = self.server.failures.acknowledge(loss).map_or_else(Answer::Refused, |()| Answer::Ok);
+        self.server.failures.take_notes().iter().for_each(|note| world.note(note));
+        self.report_now(world);
+        world.bridge().answer(request_id, answer);
+    }
+
+    /// Whether the snapshot of entry `index` should replace this node's dataset.
+    pub(crate) fn is_renewed_by(&self, index: Index) -> bool {
+        self.repair.datasets.wants_snapshot(index) || self.server.failures.wants_snapshot(index)
+    }
+
+    /// The payloads of the records that are to be proposed ahead of the server's effects.
+    fn take_failure_records(&mut self) -> Vec<Vec<u8>> {
+        if self.leadership.handover.holds_clients() {
+            return Vec::new();
+        }
+        let records = self.server.failures.take_records();
+        self.server.restarts_stream |= records.contains(&Record::Gap);
+        let payloads: Vec<Vec<u8>> = records.iter().map(Record::encode).collect();
+        let index = self.raft.last().index + 1;
+        payloads.iter().for_each(|payload| self.server.failures.on_entry(index, payload));
+        payloads
+    }
+
+    pub(crate) fn pump_failures<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
+        if self.server.failures.is_idle() {
+            return Ok(());
+        }
+        let (abstained, trouble) =
+            (self.server.failures.abstains(), self.server.failures.trouble().to_string());
+        let (leader, voters) = (self.leader_for_failures(world), self.other_voters(world));
+        let (raft, bridge) = (&self.raft, world.bridge());
+        let (commit, last, snapshot) = (raft.commit(), raft.last().index, self.snapshots.newest_index());
+        let is_current = raft.term_at(commit) == Some(raft.term())
+            && (raft.role() == Role::Leader || commit >= self.reports.lag.leader_commit);
+        let is_learner = self.membership.history.latest().0.get(&self.id).is_none_or(|member| !member.voting);
+        let modules = bridge.module_keys.lock().expect("no holder of this lock can panic").clone();
+        let read = |index| match (index > raft.base().index).then(|| world.read_soon(index)) {
+            Some(Ok(Some(entry))) if entry.kind == Kind::Normal => Read::Commands(entry.payload),
+            Some(Ok(Some(_))) => Read::Commands(Bytes::new()),
+            Some(Ok(None)) => Read::Later,
+            Some(Err(_)) | None => Read::Never,
+        };
+        let effects = self.server.failures.turn(&View {
+            now_us: world.now_us(),
+            leader,
+            voters,
+            commit: is_current.then_some(commit),
+            last,
+            snapshot,
+            applied: bridge.applied(),
+            is_joining: is_learner && !self.settings.node_role().declines_vote,
+            skips: self.settings.skip_failing_commands,
+            modules: &modules,
+            is_of_another_module: &|name| bridge.touched.is_of_another_module(name),
+            bytes_at: &|index| if index > raft.base().index { raft.bytes_at(index) } else { 0 },
+            read: &read,
+        });
+        self.carry_out_for_failures(world, effects)?;
+        let may_answer = !self.repair.datasets.differs() && !self.leadership.is_handing_over();
+        let view = answering::View {
+            now_us: world.now_us(),
+            epoch: self.server.epoch().filter(|_| may_answer),
+            are_alike: self.are_members_alike(world),
+            last,
+            snapshot,
+        };
+        let effects = self.server.failures.answering.turn(&view);
+        self.carry_out_for_failures(world, effects)?;
+        if self.server.failures.trouble() != trouble {
+            let trouble = self.server.failures.trouble().to_string();
+            if !trouble.is_empty() {
+                log::warn!("{trouble}");
+            }
+            self.set_trouble(trouble);
+        }
+        self.reports.touch();
+        if self.server.failures.abstains() != abstained { self.abstain(world) } else { Ok(()) }
+    }
+
+    fn leader_for_failures<W: World>(&self, world: &W) -> Leader {
+        match self.raft.leader() {
+            None => Leader::Unknown,
+            Some(id) if id == self.id => {
+                Leader::ThisNode { term: self.raft.term(), serves: self.server.serves() }
+            }
+            // A node that abstains never stands, and so never forgets its leader.
+            Some(_) if !self.hears_other_leader(world.now_us()) => Leader::Unknown,
+            Some(id) if is_of_earlier_release(world, id) => Leader::OfEarlierRelease(id),
+            Some(id) => Leader::Other(id),
+        }
+    }
+
+    fn other_voters<W: World>(&self, world: &mut W) -> Voters {
+        let mut found = Voters::Troubled;
+        for (&id, _) in self.members().0.iter().filter(|(id, member)| **id != self.id && member.voting) {
+            let is_heard = world.peer_report(id).connected && !self.has_failed(id);
+            match self.peers.metadata_of(id) {
+                Some(metadata) if metadata.node_role.is_witness => {}
+                Some(metadata) if is_heard && metadata.trouble.is_empty() && !metadata.abstains => {
+                    return Voters::Sound(id);
+                }
+                Some(_) if is_heard => {}
+                _ => found = Voters::Silent,
+            }
+        }
+        found
+    }
+
+    /// Whether no member has a server that may misread a dump, or a module that ends at a `RESTORE` which fails.
+    fn are_members_alike<W: World>(&self, world: &W) -> bool {
+        let known = self.members().0.keys().filter_map(|id| Some((*id, self.peers.metadata_of(*id)?)));
+        known
+            .filter(|(_, metadata)| !metadata.node_role.is_witness)
+            .all(|(id, metadata)| metadata.server == world.server() && !is_of_earlier_release(world, id))
+    }
+
+    fn carry_out_for_failures<W: World>(&mut self, world: &mut W, effects: Vec<Effect>) -> Result<(), Fatal> {
+        for effect in effects {
+            match effect {
+                Effect::Send(to, frame) => world.send(to, Frame::Failure(frame)),
+                Effect::Renew(to, frame) => world.send(to, Frame::Comparison(frame)),
+                Effect::Tell(message) => world.bridge().tell_main(message),
+                Effect::Log(record @ Record::Lost(_)) => {
+                    let entry = Entry::new(0, 0, Kind::Normal, record.encode().into());
+                    self.step(world, Input::Propose { bytes: vec![entry.payload.len() as u32] }, &[entry])?;
+                    if self.refused.take().is_some() {
+                        self.server.failures.loss_refused();
+                    }
+                }
+                Effect::Log(record) => self.server.failures.queue(record),
+                Effect::Note(note) => world.note(&note),
+                Effect::Snapshot => self.snapshots.asked |= !self.snapshots.is_expected(),
+                Effect::Offer(to) => self.offer(world, to),
+                Effect::CloseGap => {
+                    self.set_trouble(String::new());
+                    self.on_erase(world, NOBODY);
+                    self.backups.want_backup();
+                    world.bridge().wake_backups();
+                }
+                Effect::Reload => self.load_anew(world),
+                Effect::StopFeed => self.stop_feed(world),
+                Effect::HandOver(to) => self.hand_over_unless_busy(world, to),
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the feed for good: only a restart with other settings, modules or another version can help.
+    fn stop_feed<W: World>(&mut self, world: &mut W) {
+        let ServerRole::Following(following) = &mut self.server.role else { return };
+        following.attempts = Attempts::never();
+        (following.feed, following.loading, following.holds) = (None, None, None);
+        following.connected = false;
+        world.feed_close();
+        self.snapshots.feed_replaced();
+        self.repair.datasets.feed_replaced();
+        self.server.follower_reads.feed_replaced();
+    }
+}
+
+fn is_of_earlier_release<W: World>(world: &W, id: NodeId) -> bool {
+    world.peer_version(id) < kinds::Failure::Keys.since()
 }

@@ -52,19 +52,25 @@ impl LocalServer {
         }
     }
 
+    /// Whether the dataset is that of the log, with no key dirty or in doubt (L5, J4).
+    pub fn is_exact(&self) -> bool {
+        self.rollback.is_exact() && !self.failures.is_in_doubt()
+    }
+
     /// Whether the server is connected to the feed and executes all of it.
     pub fn is_fed(&self) -> bool {
         matches!(
             self.role,
             ServerRole::Following(Following { feed: Some(_), connected: true, loading: None, .. })
-        ) && self.rollback.is_exact()
+        ) && self.is_exact()
     }
 
     /// The feed, if the server can fork at a command that is put into it now. The dataset then ends before `next`.
     pub fn feed_for_fork(&mut self) -> Option<&mut Feed> {
+        let is_exact = self.is_exact();
         match &mut self.role {
             ServerRole::Following(Following { feed: Some(feed), connected: true, loading: None, .. }) => {
-                (feed.is_between_chunks() && self.rollback.is_exact()).then_some(feed)
+                (feed.is_between_chunks() && is_exact).then_some(feed)
             }
             _ => None,
         }
@@ -91,7 +97,7 @@ impl LocalServer {
     pub fn dataset_holds(&self, index: Index) -> bool {
         match &self.role {
             ServerRole::Following(Following { feed: Some(feed), loading: None, .. }) => {
-                feed.next() > index && self.rollback.is_exact()
+                feed.next() > index && self.is_exact()
             }
             ServerRole::Following(_) | ServerRole::Idle(_) => false,
             ServerRole::Promoting { .. } | ServerRole::Leading(_) | ServerRole::Draining(_) => true,
@@ -160,7 +166,7 @@ impl LocalServer {
             ServerRole::Following(Following { feed: None, holds, .. }) => holds.as_ref().map(|it| it.index),
             _ => None,
         };
-        index.filter(|_| self.rollback.is_exact())
+        index.filter(|_| self.is_exact())
     }
 
     /// Whether the server has handed leadership over, and follows once the successor is known.

@@ -9,6 +9,7 @@ mod first_contact;
 mod invitation;
 mod keyring;
 mod leftovers;
+mod notes;
 pub mod replicas;
 mod retire;
 mod server_record;

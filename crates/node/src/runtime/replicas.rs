@@ -3,7 +3,8 @@
 use crate::timeline::replicas::Resume;
 use crate::{Fatal, Node, World};
 use redisraft_consensus::Index;
-use redisraft_model::bridge::replicas::{Chunk, ReplicaRequest, Reply};
+use redisraft_model::bridge::replicas::{Base, Chunk, ReplicaRequest, Reply};
+use redisraft_model::records::timestamp::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
 
@@ -25,6 +26,8 @@ pub struct Replicas {
     waiting: BTreeMap<u64, Waiting>,
     /// The last entry that each replica with a stream of this node has been sent.
     sent: BTreeMap<u64, Index>,
+    /// The replication id that each external replica has been told.
+    streams: BTreeMap<u64, String>,
 }
 
 impl Replicas {
@@ -42,6 +45,7 @@ impl Replicas {
     pub fn forget(&mut self, replica: u64) {
         self.waiting.remove(&replica);
         self.sent.remove(&replica);
+        self.streams.remove(&replica);
     }
 
     /// Without a node all requests are dropped, which ends their replicas.
@@ -60,11 +64,23 @@ impl Replicas {
                 ReplicaRequest::Chunk(_) if !self.sent.contains_key(&replica) => continue,
                 ReplicaRequest::Chunk(from) => {
                     self.sent.insert(replica, from - 1);
-                    Some(node.chunk_for_replica(world, from)?)
-                        .filter(|chunk| *chunk != Chunk::Entries(Vec::new()))
-                        .map(Reply::Chunk)
+                    let mut chunk = node.chunk_for_replica(world, from)?;
+                    if let Some(replid) = self.streams.get(&replica).filter(|_| begins_stream(&chunk)) {
+                        let position = node.stream_position(world, node.raft().commit())?;
+                        if position.is_some_and(|(current, _)| current != *replid) {
+                            chunk = Chunk::Ended; // the replica connects again, and gets a snapshot
+                        }
+                    }
+                    Some(chunk).filter(|chunk| *chunk != Chunk::Entries(Vec::new())).map(Reply::Chunk)
                 }
             };
+            match (&reply, &waiting.request) {
+                (Some(Reply::Continue(_)), ReplicaRequest::Start(Some((replid, _))))
+                | (Some(Reply::Base(Base { replid, .. })), _) => {
+                    self.streams.extend([(replica, replid.clone())])
+                }
+                _ => {}
+            }
             match &reply {
                 Some(Reply::Continue(cursor)) => self.sent.extend([(replica, cursor.index - 1)]),
                 Some(Reply::Base(base)) => self.sent.extend([(replica, base.about.id.index)]),
@@ -80,6 +96,12 @@ impl Replicas {
         node.keep_log_for_replicas(self.sent.values().copied());
         Ok(())
     }
+}
+
+/// Whether another stream begins within this chunk. A replica of the former one may have failed at an earlier entry.
+fn begins_stream(chunk: &Chunk) -> bool {
+    let is_first = |payload: &bytes::Bytes| Timestamp::decode(payload).is_some_and(|it| it.begins_stream());
+    matches!(chunk, Chunk::Entries(payloads) if payloads.iter().any(is_first))
 }
 
 fn start(waiting: &mut Waiting, node: &mut Node, world: &mut impl World) -> Result<Option<Reply>, Fatal> {

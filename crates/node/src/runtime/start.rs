@@ -187,6 +187,10 @@ impl Runtime {
             members,
             addresses: self.setup.addresses.clone(),
             feed_token: self.setup.feed_token.clone(),
+            notes: match self.setup.settings.persist {
+                true => super::notes::read(&self.setup.log_directory).map_err(Fatal::Start)?,
+                false => Vec::new(),
+            },
         };
         (self.world.log, self.world.storing) = (Some(log), None);
         let past_loads = store.past_loads().clone();

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::bridge::findings::RestartRisk;
+use redisraft_model::dataset::failures::Note;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::Settings;
 use redisraft_model::startup::log_disk::LogDisk;
@@ -37,6 +38,8 @@ pub(super) struct RealWorld {
     replace: start::Replace,
     disk: Arc<LogDisk>,
     log_directory: PathBuf,
+    /// `None` if the log is in memory.
+    notes_directory: Option<PathBuf>,
     server: SocketAddr,
     server_release: Option<Server>,
     server_in_tls: bool,
@@ -58,6 +61,7 @@ impl RealWorld {
             replace,
             disk: setup.disk.clone(),
             log_directory: setup.log_directory.clone(),
+            notes_directory: setup.settings.persist.then(|| setup.log_directory.clone()),
             server: setup.server,
             server_release: setup.server_release,
             server_in_tls: setup.server_in_tls,
@@ -259,6 +263,13 @@ impl World for RealWorld {
             self.store(secrets);
         }
         Ok(())
+    }
+
+    fn note(&mut self, note: &Note) {
+        let Some(directory) = &self.notes_directory else { return };
+        if let Err(error) = super::notes::append(directory, note) {
+            log::error!("cannot keep '{note}' in {} for the next start: {error}", directory.display());
+        }
     }
 
     fn snapshot(&mut self, job: Job) {

@@ -156,8 +156,7 @@ impl Node {
     fn is_repaired_by(&self, index: Index) -> bool {
         let is_follower = self.raft.role() != Role::Leader;
         self.replaces_lost_entry(index)
-            || (is_follower
-                && (self.repair.datasets.wants_snapshot(index) || self.snapshots.is_fetched(index)))
+            || (is_follower && (self.is_renewed_by(index) || self.snapshots.is_fetched(index)))
             || (is_follower && self.snapshots.unloadable.wants(index))
     }
 
@@ -435,7 +434,7 @@ impl Node {
                 self.step(world, Input::InstalledSnapshot { position, membership }, &[])?;
             }
             let corrupt_entry = self.repair.entries.last_corrupt_up_to(position.index);
-            let is_wrong = self.repair.datasets.wants_snapshot(position.index);
+            let is_wrong = self.is_renewed_by(position.index);
             if is_wrong
                 || is_wanted
                 || corrupt_entry.is_some_and(|corrupt_entry| !self.server.dataset_holds(corrupt_entry))

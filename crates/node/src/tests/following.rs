@@ -66,7 +66,7 @@ fn a_cut_feed_goes_on_at_the_byte_that_redis_names_and_else_begins_again() {
     let first = stream(&["RAFT.APPLIED 1"]).len() as u64;
     let fed = node.psync(&id, first + 1);
     assert_eq!(fed[0], Fed::Continue(id));
-    assert!(matches!(&fed[1], Fed::Bytes(bytes) if bytes.starts_with(b"*4\r\n$5\r\ntoken")), "{fed:?}");
+    assert!(matches!(&fed[1], Fed::Bytes(bytes) if bytes.starts_with(b"*4\r\n$21\r\ntoken")), "{fed:?}");
     let fed = node.psync(REPLID, first + 1);
     assert!(matches!(fed[0], Fed::FullResync(_, 0)), "another stream: {fed:?}");
     assert!(matches!(&fed[1], Fed::Bytes(bytes) if bytes.len() > 60), "all of the log again: {fed:?}");

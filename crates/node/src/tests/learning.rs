@@ -5,6 +5,7 @@ use super::{Driven, Fed};
 use crate::frames::{MembershipFrame, NodeMetadata};
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::node_role::NodeRole;
+use redisraft_model::dataset::failures::{Cause, Failure, Report, Span};
 
 const LEARNER: u64 = 9;
 
@@ -125,13 +126,15 @@ fn a_server_that_cannot_load_is_given_its_dataset_at_growing_intervals() {
 }
 
 #[test]
-fn a_server_that_cannot_execute_the_log_is_fed_no_more() {
+fn a_server_that_lacks_a_database_of_the_log_is_fed_no_more() {
     let mut node = Driven::start(&[1, 2, 3]);
     node.connect_feed();
     loads(&mut node);
-    node.node.on_not_executed(&mut node.world, 7);
+    node.append(2, 1, (1, 1), &[super::effects(2, 1, "SELECT 20")], 2);
+    let failures = vec![Failure { span: Span::of_command(2, 0), cause: Cause::NoDatabase }];
+    node.node.on_failure_report(&mut node.world, Report::Executed { through: 2, failures }).unwrap();
     node.turn();
-    assert!(node.node.server.trouble.contains("entry 7"));
+    assert!(node.node.server.trouble.contains("(entry 2), as it lacks a database"));
     for _ in 0..100 {
         ask(&mut node);
         node.world.now_us += 60_000_000;

@@ -130,6 +130,7 @@ impl Driven {
             members: vec![(0, Members::default()), (1, all)],
             addresses: Addresses::new(format!("host:{}", 5000 + OWN), format!("host:{}", 15000 + OWN)),
             feed_token: b"token".to_vec(),
+            notes: Vec::new(),
         };
         let node = Node::new(start, &mut world);
         Driven { node, world, told: Vec::new(), main_stalled: false }
@@ -333,6 +334,7 @@ impl Driven {
             Fed::Bytes(bytes) => Some(bytes),
             _ => None,
         });
-        String::from_utf8(bytes.collect::<Vec<_>>().concat()).unwrap()
+        let bytes = bytes.collect::<Vec<_>>().concat();
+        String::from_utf8(crate::replication::translator::without_spans(&bytes, "token")).unwrap()
     }
 }

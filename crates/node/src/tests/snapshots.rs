@@ -337,6 +337,7 @@ fn restarted_with_log_from(first: u64, rdb: &[u8]) -> Driven {
         members: vec![(first - 1, members(&[1, 2, 3]))],
         addresses: Addresses::new(format!("host:{}", 5000 + OWN), format!("host:{}", 15000 + OWN)),
         feed_token: b"token".to_vec(),
+        notes: Vec::new(),
     };
     let node = Node::new(start, &mut world);
     Driven { node, world, told: Vec::new(), main_stalled: false }

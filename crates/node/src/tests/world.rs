@@ -316,6 +316,8 @@ impl World for PaperWorld {
         Ok(())
     }
 
+    fn note(&mut self, _: &redisraft_model::dataset::failures::Note) {}
+
     fn snapshot(&mut self, job: Job) {
         self.jobs.push(job);
     }

@@ -24,6 +24,9 @@ const ENTRY_BYTES: usize = 256;
 const SILENCE_US: u64 = 60_000_000;
 /// If two turns are further apart than this, the process was paused.
 const MAX_GAP_US: u64 = 10_000_000;
+/// The requests of this node itself are numbered from here on, and one that fails is repeated after a pause.
+const OWN_REQUESTS: RequestId = 1 << 63;
+const OWN_RETRY_US: u64 = 10_000_000;
 const HANGS: &str = "the disk of raft.backup-dir has not answered for a minute";
 const LOG_HANGS: &str = "the disk of the log has not answered for a minute";
 
@@ -39,6 +42,10 @@ pub(crate) struct Backups {
     /// The entries that the backup thread waits for.
     wanted: Option<(RangeInclusive<Index>, Sender<Vec<Entry>>)>,
     metadata: BackupMetadata,
+    /// The backups that this node has wanted by itself, the last one that was taken, and when to try the next.
+    own_wanted: u64,
+    own_taken: u64,
+    own_retry_us: u64,
 }
 
 /// What the node knows when the backup thread looks at it.
@@ -152,6 +159,11 @@ impl Backups {
         Effect::Answer(request_id, Answer::Refused(refusal.into()))
     }
 
+    /// Has a backup taken soon, because the saved entries cannot be executed.
+    pub fn want_backup(&mut self) {
+        (self.own_wanted, self.own_retry_us) = (self.own_wanted + 1, 0);
+    }
+
     /// The backup thread gives a sign of life. Its `report` counts only if it is about the current `place`.
     pub(super) fn on_look(
         &mut self,
@@ -165,6 +177,12 @@ impl Backups {
         self.report = report;
         let mut effects = self.turn(settings, now_us);
         effects.push(Effect::StatusChanged);
+        match self.report.outcome.take_if(|(request_id, _)| *request_id > OWN_REQUESTS) {
+            Some((request_id, Ok(_))) => self.own_taken = request_id - OWN_REQUESTS,
+            Some((_, Err(_))) => self.own_retry_us = now_us + OWN_RETRY_US,
+            None if now_us >= self.own_retry_us => self.own_retry_us = 0,
+            None => {}
+        }
         if let Some((request_id, outcome)) = self.report.outcome.take() {
             effects.push(Effect::Publish); // INFO and the list must be current before the answer
             let answer = outcome.map_or_else(
@@ -197,6 +215,7 @@ impl Backups {
         let order = |id: NodeId| (raft.leader() == Some(id), id);
         // Add the entries that wait for the disk, because one of them may be longer than a segment.
         let append_reserve_bytes = settings.log_segment_bytes + raft.bytes_after(raft.durable());
+        let is_own_due = self.own_wanted > self.own_taken && self.own_retry_us == 0;
         backups::View {
             interval_secs: settings.backup_interval_secs,
             retention_secs: settings.backup_retention_secs,
@@ -209,7 +228,7 @@ impl Backups {
             blocker,
             rank: peers.iter().filter(|(id, _)| order(*id) < order(place.node)).count() as u32,
             is_peer_busy: peers.iter().any(|(_, metadata)| metadata.is_busy),
-            asked: self.waiting.last().copied(),
+            asked: self.waiting.last().copied().or(is_own_due.then_some(OWN_REQUESTS + self.own_wanted)),
             place,
         }
     }

@@ -6,7 +6,8 @@
 //!
 //! A stock replica knows its place only as a replication id and a byte offset, so the stream must depend on nothing but
 //! the log. A replica counts pings too, so the pings of an idle cluster are logged as timestamps as well. A leader that
-//! finds no timestamp starts a new stream. So does the first leader after a recovery (`model/records/origin.rs`).
+//! finds no timestamp starts a new stream. So does the first leader after a recovery (`model/records/origin.rs`), and
+//! one that logs a gap (`replication/failures/`).
 //!
 //! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` and `RAFT.WATCH` (`changes.rs`,
 //! `key_changes.rs`), for gateways (`taps.rs`, `writes.rs`), for external replicas (`replicas.rs`) and for forwarded
@@ -72,6 +73,7 @@ impl Node {
             false => previous.time_ms.abs_diff(time_ms) < IDLE_PERIOD_MS,
         };
         let previous = match self.server.timestamp() {
+            _ if std::mem::take(&mut self.server.restarts_stream) => None,
             Some(own) if is_recent(own) => return Ok(None),
             Some(own) => Some(own).filter(|(index, _)| *index >= self.raft.base().index),
             None => self

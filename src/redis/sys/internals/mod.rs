@@ -13,6 +13,7 @@
 //! | `unparsed_input.rs` | of Valkey 9: `inMainThread`, `canParseCommand`, `queueClientForReprocessing` | |
 //! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | the context of a filter; the current client in `server`, and a client's id |
+//! | `error_count.rs` | `server` | the count of error replies in `server` |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
 //! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a context, and its database |
 //! | `hello.rs` | `helloCommand` | the master's host, its port and `repl-timeout` in `server` |
@@ -42,6 +43,7 @@
 pub mod client_flags;
 pub mod command_flags;
 pub mod digest;
+pub mod error_count;
 pub mod hello;
 pub mod idle_time;
 pub mod io_jobs;

@@ -15,7 +15,7 @@
 
 use crate::redis::sys::internals::{function, symbols};
 use crate::redis::sys::output::poison;
-use crate::redis::sys::process::{crash_deadline, open_files, signals};
+use crate::redis::sys::process::{crash_deadline, crash_note, open_files, signals};
 use redisraft_storage::halt;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
@@ -96,6 +96,7 @@ fn handle_lack_of_memory() -> Result<(), String> {
 }
 
 extern "C" fn on_out_of_memory(bytes: usize) {
+    crash_note::set_running(None); // with more memory the server can execute that command
     stop_node();
     // SAFETY: the allocator would have made this call.
     unsafe { FORMER_OUT_OF_MEMORY.get().expect("it is set before this handler")(bytes) }
@@ -107,6 +108,7 @@ unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context
     // The running command is not the cause of a signal that another process has sent.
     if info.as_ref().is_some_and(|info| info.si_code <= 0 && info.si_pid() != libc::getpid()) {
         poison::set_running(None);
+        crash_note::set_running(None);
     }
     stop_node();
     let Some(at) = SIGNALS.iter().position(|known| *known == signal) else { return };
@@ -130,6 +132,7 @@ pub(in crate::redis::sys) fn stop_node() {
         return;
     }
     if nix::unistd::gettid() == nix::unistd::getpid() {
+        crash_note::write();
         poison::name_running();
     }
     end_links();

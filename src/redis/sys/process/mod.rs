@@ -3,6 +3,7 @@
 pub mod child;
 pub mod crash;
 mod crash_deadline;
+pub mod crash_note;
 pub mod forks;
 mod open_files;
 pub mod signals;

@@ -1,5 +1,6 @@
 //! A server's dataset: numbers and lists of numbers in several databases, with an incrementally updated digest.
 
+use super::defects::is_exposed;
 use crate::coverage;
 use crate::eviction::EVICTIONS;
 use crc_fast::CrcAlgorithm;
@@ -24,7 +25,7 @@ pub struct Item {
     pub expires_at_ms: Option<u64>,
 }
 
-type Key = (u32, Vec<u8>);
+pub type Key = (u32, Vec<u8>);
 
 /// First bytes of a dump.
 pub const RDB_HEAD: &[u8] = b"REDIS0009";
@@ -45,6 +46,8 @@ pub struct Dataset {
     /// The keys with a time to live, the next to expire first.
     volatile: BTreeSet<(u64, Key)>,
     digest: u64,
+    /// The digest of the keys of `defects.rs`, which the other one leaves out, as a loss changes them.
+    exposed_digest: u64,
     changes: u64,
     /// The number of the last change of each key, for WATCH.
     touched: BTreeMap<Key, u64>,
@@ -90,7 +93,7 @@ impl Dataset {
     /// Executes the commands of an entry.
     pub fn replay(&mut self, payload: &[u8]) {
         each_command(payload, |db, words| {
-            if !matches!(words[0], b"MULTI" | b"EXEC" | b"PING") {
+            if !matches!(words[0], b"MULTI" | b"EXEC" | b"PING" | b"EVAL") {
                 self.apply(db, words);
             }
         });
@@ -200,7 +203,7 @@ impl Dataset {
     pub fn clear(&mut self) {
         self.items.clear();
         self.volatile.clear();
-        self.digest = 0;
+        (self.digest, self.exposed_digest) = (0, 0);
         self.changes += 1;
         self.cleared = self.changes;
     }
@@ -210,11 +213,25 @@ impl Dataset {
         self.touched.get(&(db, key.to_vec())).map_or(self.cleared, |touched| self.cleared.max(*touched))
     }
 
-    fn replace(&mut self, key: Key, item: Option<Item>) -> bool {
+    pub fn exposed_digest(&self) -> u64 {
+        self.exposed_digest
+    }
+
+    fn digest_with(&mut self, (_, name): &Key) -> &mut u64 {
+        if is_exposed(name) { &mut self.exposed_digest } else { &mut self.digest }
+    }
+
+    /// The keys that are exposed to defects.
+    pub fn exposed(&self) -> BTreeMap<Key, Item> {
+        let exposed = self.items.iter().filter(|((_, name), _)| is_exposed(name));
+        exposed.map(|(key, item)| (key.clone(), item.clone())).collect()
+    }
+
+    pub fn replace(&mut self, key: Key, item: Option<Item>) -> bool {
         self.changes += 1;
         self.touched.insert(key.clone(), self.changes);
         if let Some(item) = &item {
-            self.digest ^= digest_of(&key, item);
+            *self.digest_with(&key) ^= digest_of(&key, item);
         }
         let expires_at_ms = item.as_ref().and_then(|item| item.expires_at_ms);
         let before = match item {
@@ -222,7 +239,7 @@ impl Dataset {
             None => self.items.remove(&key),
         };
         if let Some(before) = &before {
-            self.digest ^= digest_of(&key, before);
+            *self.digest_with(&key) ^= digest_of(&key, before);
             if let Some(at_ms) = before.expires_at_ms {
                 self.volatile.remove(&(at_ms, key.clone()));
             }
@@ -282,6 +299,12 @@ impl Dataset {
                 self.replace(key, Some(Item { expires_at_ms, ..text(words[2].to_vec()) }));
                 1
             }
+            // The result depends on the value before, so a command that was left out leaves a trace.
+            (b"OTHER.BREAK" | b"OTHER.HIDE", _) => {
+                let value = fnv(fnv(0, self.bytes(db, words[1]).unwrap_or_default()), words[2]);
+                self.replace(key, Some(text(format!("x{value}").into_bytes())));
+                1
+            }
             (b"RESTORE", _) => {
                 let value = match words[3].strip_suffix(DUMP_FOOTER).unwrap_or(words[3]) {
                     [TEXT_TAG, text @ ..] => Value::Text(text.to_vec()),
@@ -323,6 +346,10 @@ impl Dataset {
 
     /// Runs a command with two keys, which a master has replicated because it has succeeded.
     fn transfer(&mut self, name: &[u8], source: Key, target: &[u8]) {
+        // After a loss, a replay of the log by these rules may lack a key that the leader had.
+        if is_exposed(&source.1) && !self.items.contains_key(&source) {
+            return;
+        }
         let mut item = self.items.get(&source).cloned().expect("the source of a command exists");
         let target = match name {
             b"MOVE" => (number(target) as u32, source.1.clone()),

@@ -11,6 +11,7 @@ mod blocking;
 mod calls;
 mod commands;
 pub mod dataset;
+pub mod defects;
 pub mod dump;
 mod filter;
 mod forwarding;

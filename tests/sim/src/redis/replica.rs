@@ -1,6 +1,7 @@
 //! The server as a replica of its own module.
 
 use super::dataset::{Dataset, RDB_HEAD};
+use super::defects::Defects;
 use super::dump::Saver;
 use super::reads::Reads;
 use super::slots::Group;
@@ -11,7 +12,9 @@ use crate::plan::Inability;
 use crate::random::Random;
 use bytes::{Buf, Bytes, BytesMut};
 use redisraft_frontend::clients::Clients;
+use redisraft_frontend::replay::feed_errors::Fed;
 use redisraft_model::bridge::{Bridge, ToNode};
+use redisraft_model::dataset::failures::Span;
 use redisraft_model::dataset::slices::Order;
 
 /// Where the link to the master stands.
@@ -37,6 +40,7 @@ type Command = (u32, Vec<Vec<u8>>);
 pub struct Applied {
     pub index: u64,
     pub digest: u64,
+    pub exposed_digest: u64,
 }
 
 pub struct Replica {
@@ -77,6 +81,7 @@ pub struct Applying<'a> {
     pub group: &'a mut Group,
     pub clients: &'a Clients,
     pub inability: Option<Inability>,
+    pub defects: &'a mut Defects,
 }
 
 impl Replica {
@@ -179,22 +184,31 @@ impl Replica {
     }
 
     fn run(&mut self, words: &[&[u8]], on: &mut Applying) {
-        if words == [b"PING"] {
-            return;
-        }
-        if on.inability.is_some() {
-            if words[0] == b"RAFT.APPLIED" {
-                coverage::mark("server met an error in its feed");
-                on.bridge.tell_raft(ToNode::NotExecuted { through: number(words[1]) });
-            }
+        if words == [b"PING"] || on.defects.has_crashed {
             return;
         }
         if words[0] == b"RAFT.APPLIED" {
             assert!(self.open.is_none(), "RAFT.APPLIED inside a transaction");
-            let index = number(words[1]);
-            on.bridge.set_applied(index);
-            on.applied.push(Applied { index, digest: on.dataset.digest() });
+            let (index, settled) = (number(words[1]), words.get(2).map(|word| number(word)));
+            if on.inability.is_some() {
+                coverage::mark("server met an error in its feed");
+                on.defects.feed_errors.before(on.defects, Fed::Unknown, Span::of_command(index.max(1), 0));
+                on.defects.count_error();
+            }
+            if on.defects.feed_errors.applied(on.defects, on.bridge, index, settled) {
+                let (digest, exposed_digest) = (on.dataset.digest(), on.dataset.exposed_digest());
+                on.applied.push(Applied { index, digest, exposed_digest });
+            }
             return;
+        }
+        if on.inability.is_some() {
+            if let Some(open) = self.open.take_if(|_| is(words, on.feed_token, b"EXEC")) {
+                on.stream.proxy(&open.bytes);
+            }
+            return;
+        }
+        if on.defects.feed_errors.is_in_doubt() && words[0].starts_with(b"RAFT.") {
+            return refuse_in_doubt(words, on);
         }
         if words[0] == b"RAFT.READ" {
             assert!(self.open.is_none(), "RAFT.READ inside a transaction");
@@ -219,19 +233,29 @@ impl Replica {
             };
             return;
         }
-        assert!(
-            words[0] == on.feed_token && words.len() > 1,
-            "a command of the log would be intercepted again: {:?}",
-            words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>()
-        );
+        let Some(span) = Span::after_token(words[0], on.feed_token).filter(|_| words.len() > 1) else {
+            let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
+            panic!("a command of the log would be intercepted again: {words:?}");
+        };
         let words = &words[1..];
+        let kind = match words[0] {
+            b"MULTI" => Fed::Multi,
+            b"EXEC" => Fed::Exec,
+            _ => Fed::Other,
+        };
+        on.defects.running = on.defects.feed_errors.before(on.defects, kind, span);
         match words[0] {
             b"MULTI" | b"PING" | b"REPLCONF" => {}
+            b"RAFT.EFFECT" if words[1] == b"SKIPPED" => {
+                coverage::mark("crashing command skipped");
+                on.defects.feed_errors.skipped()
+            }
             b"EXEC" => {
                 let Transaction { commands, bytes, .. } = self.open.take().expect("EXEC after MULTI");
                 on.stream.proxy(&bytes);
                 for (db, words) in commands {
-                    on.dataset.apply(db, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+                    let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
+                    on.defects.execute(on.dataset, db, &words, on.feed_token);
                 }
             }
             b"SELECT" => {
@@ -239,11 +263,20 @@ impl Replica {
             }
             _ => match &mut self.open {
                 Some(open) => open.commands.push((self.db, words.iter().map(|word| word.to_vec()).collect())),
-                None => {
-                    on.dataset.apply(self.db, words);
-                }
+                None => on.defects.execute(on.dataset, self.db, words, on.feed_token),
             },
         }
+    }
+}
+
+/// Takes a read, a dump or a digest that the feed has asked for before it knew of a failure.
+fn refuse_in_doubt(words: &[&[u8]], on: &mut Applying) {
+    let (attempt, reason) = (number(words[1]), "the dataset does not match the log".to_string());
+    match words {
+        [b"RAFT.SNAPSHOT", ..] => on.bridge.tell_raft(ToNode::SnapshotFailed { attempt, reason }),
+        [b"RAFT.DIGEST", _] => on.bridge.tell_raft(ToNode::Digested { attempt, digest: Err(reason) }),
+        [b"RAFT.DIGEST", ..] => drop(on.saver.slicer.read(attempt, None, on.dataset, on.bridge)),
+        _ => {}
     }
 }
 
@@ -252,5 +285,5 @@ fn number(word: &[u8]) -> u64 {
 }
 
 fn is(words: &[&[u8]], token: &[u8], name: &[u8]) -> bool {
-    words.len() == 2 && words[0] == token && words[1] == name
+    words.len() == 2 && Span::after_token(words[0], token).is_some() && words[1] == name
 }

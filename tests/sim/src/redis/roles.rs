@@ -51,6 +51,7 @@ impl Server {
             ToMain::Digest { epoch, attempt } => self.saver.ask_digest(epoch, attempt),
             ToMain::ReadStates { epoch, attempt, keys } => self.rollbacks.ask(epoch, attempt, keys),
             ToMain::ReadSealedStates { attempt, keys } => self.read_sealed_states(attempt, keys, turn),
+            ToMain::LogStates { epoch, keys } => self.log_states(epoch, keys, turn),
             ToMain::RolledBack { keys } => self.rollbacks.ended(&keys),
             ToMain::Slice { epoch, attempt, order } => self.saver.slicer.ask(epoch, attempt, *order),
             ToMain::Forwarded(report) => {
@@ -242,6 +243,7 @@ impl roles::Host for Host<'_, '_> {
     }
 
     fn drop_dataset(&mut self, _: bool) {
+        self.server.defects.feed_errors.reset();
         if !self.server.dataset.is_empty() {
             coverage::mark("dataset rolled back");
         }

@@ -27,7 +27,7 @@ const WRITE_PERIOD_US: u64 = 20_000;
 /// Two of the counters fit into one answer.
 const COUNTER_BYTES: u64 = MAX_STATE_BYTES * 2 / 5;
 /// The keys whose values are said to be long, and of another module.
-const LONG: &str = "long";
+pub(super) const LONG: &str = "long";
 const FOREIGN: &str = "foreign";
 /// Begins the name of a key that only one process writes.
 const OWN: &str = "own:";
@@ -94,9 +94,9 @@ impl Rollbacks {
 }
 
 /// A master's dataset, which hides the keys that are past their time.
-struct Local<'a> {
-    dataset: &'a Dataset,
-    wall_ms: u64,
+pub(super) struct Local<'a> {
+    pub dataset: &'a Dataset,
+    pub wall_ms: u64,
 }
 
 impl Commands for Local<'_> {
@@ -107,7 +107,7 @@ impl Commands for Local<'_> {
             |(_, at_ms): &(_, Option<u64>)| words[0] == b"MEMORY" || at_ms.is_none_or(|at| at > self.wall_ms);
         Ok(match (words[0], stored.filter(is_shown)) {
             (b"MEMORY" | b"DUMP", None) => Reply::Nil,
-            (b"MEMORY", _) if name == LONG.as_bytes() => Reply::Integer(1 << 30),
+            (b"MEMORY", _) if name.ends_with(LONG.as_bytes()) => Reply::Integer(1 << 30),
             (b"MEMORY", _) if name.starts_with(b"counter") => Reply::Integer(COUNTER_BYTES as i64),
             (b"MEMORY", _) => Reply::Integer(100),
             (b"TYPE", None) => Reply::Status("none".into()),

@@ -4,6 +4,7 @@ use super::blocking::BlockedPop;
 use super::calls::Calls;
 use super::commands::{Master, Reply, Request, Watched};
 use super::dataset::Dataset;
+use super::defects::Defects;
 use super::dump::{Child, Saver};
 use super::filter::Filtered;
 use super::forwarding::Proxy;
@@ -202,6 +203,7 @@ pub struct Server {
     pub calls: Calls,
     pub(super) restoring: Option<Restoring>,
     pub(super) rollbacks: Rollbacks,
+    pub defects: Defects,
     pub(super) habits: Habits,
     /// Draws what [`Habits`] brings.
     pub(super) random: Random,
@@ -277,7 +279,9 @@ impl Server {
                 (own.pause_us, own.buckets, !plan.has(Feature::Leases));
         }
         let rollbacks = Rollbacks::new(plan, Random::new(random.clone().draw(), 128), &bridge);
+        let defects = Defects::new(plan, Random::new(random.clone().draw(), 129), &bridge);
         Server {
+            defects,
             dataset,
             stream: Stream::new(replid, offset, plan.backlog_bytes),
             role: Role::Master,
@@ -457,6 +461,7 @@ impl Server {
         self.pause_by_chance(turn);
         self.may_be_slow = self.pause.is_none();
         self.link_keys(turn);
+        self.write_exposed_keys(turn);
         self.serve_clients(turn);
         self.may_be_slow = false;
     }
@@ -756,6 +761,7 @@ impl Server {
             group: &mut self.group,
             clients: &self.clients,
             inability: self.inability,
+            defects: &mut self.defects,
         };
         let (mut alive, mut ends) = (false, false);
         if let Some(link) = turn.links.feed.as_mut().filter(|link| link.number == number) {
@@ -772,7 +778,7 @@ impl Server {
             replica.disconnected(turn.now_us + turn.random.between(500, 200_000));
             turn.links.feed = turn.links.feed.take().filter(|link| link.number != number);
         }
-        if !turn.outcome.applied.is_empty() {
+        if !turn.outcome.applied.is_empty() || self.defects.feed_errors.is_in_doubt() {
             self.roles.has_dataset();
         }
         for (id, number, reply) in self.reads.take_answered() {

@@ -3,6 +3,7 @@
 use super::{Advice, Step, step};
 use crate::status::outage::Outage;
 use redisraft_model::cluster::address;
+use redisraft_model::dataset::failures::Loss;
 use redisraft_model::status::State;
 use redisraft_storage::log::shell_word;
 
@@ -33,7 +34,16 @@ impl Advice<'_> {
             Some(Outage::Electing) => Some(self.during_election()),
         };
         let for_members = overview.members.iter().flat_map(|assessed| self.for_member(assessed));
-        for_members.chain(self.for_leader_without_tls()).chain(last).collect()
+        for_members.chain(self.for_losses()).chain(self.for_leader_without_tls()).chain(last).collect()
+    }
+
+    fn for_losses(&self) -> impl Iterator<Item = Step> {
+        self.overview.status.failures.losses.open.iter().map(|Loss { number, text }| {
+            let text = format!(
+                "Loss {number}: {text}. Check those keys, and correct them if need be: docs/lost-write.md. Then say so:"
+            );
+            step(text, [self.own_cli(&format!("RAFT.CLUSTER ACKNOWLEDGE {number}"))])
+        })
     }
 
     fn outside_cluster(&self) -> Vec<Step> {

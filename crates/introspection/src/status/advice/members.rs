@@ -168,7 +168,11 @@ impl Advice<'_> {
         Some(self.cli(&leader.addr, &format!("-c RAFT.NODE REMOVE {}", member.id)))
     }
 
-    fn for_problem(&self, MemberStatus { addr, .. }: &MemberStatus, problem: Problem) -> Option<Step> {
+    fn for_problem(
+        &self,
+        MemberStatus { addr, reported, .. }: &MemberStatus,
+        problem: Problem,
+    ) -> Option<Step> {
         let (text, commands): (&str, &[&str]) = match problem {
             Problem::NoLeader => return None,
             Problem::Executing => return Some(self.for_lag(addr)),
@@ -195,6 +199,11 @@ impl Advice<'_> {
                 "a command or script blocks the server. If a script has written, only SHUTDOWN NOSAVE and a restart end \
                  it, which loses no answered write. Otherwise end the script, or look the command up afterwards:",
                 &["SCRIPT KILL", "SLOWLOG GET 3"],
+            ),
+            Problem::DatasetDiffers if !reported.trouble.is_empty() => (
+                "the node gets the leader's data by itself, unless its server lacks a command or a database. If this \
+                 lasts, follow docs/lost-write.md",
+                &[],
             ),
             Problem::DatasetDiffers => (
                 "wait until the node has loaded the leader's dataset. If this recurs, test the host's memory.",

@@ -1,4 +1,4 @@
-//! The dirty keys of a rollback: which effects make a key dirty or clean, and which keys are asked for next.
+//! The dirty keys of a rollback, or of a failure: which effects make a key dirty or clean, and which keys are asked for next.
 
 use bytes::Bytes;
 use redisraft_model::dataset::rollback::{Key, MAX_ASKED_KEYS};
@@ -53,7 +53,9 @@ impl DirtyKeys {
     pub fn sift(&mut self, payload: &Bytes, fed: &mut Vec<Bytes>) -> Result<(), String> {
         let mut from = 0;
         walk(payload, |effect| {
-            if !self.admits(effect)? {
+            let access =
+                access::of(effect).ok_or_else(|| format!("the log goes on with {}", shown(effect)))?;
+            if !self.admit(access)? {
                 fed.extend((from < effect.offset).then(|| payload.slice(from..effect.offset)));
                 from = effect.offset + effect.bytes.len();
                 fed.extend(announcement(effect));
@@ -64,8 +66,9 @@ impl DirtyKeys {
         Ok(())
     }
 
-    fn admits(&mut self, effect: &Effect) -> Result<bool, String> {
-        match access::of(effect).ok_or_else(|| format!("the log goes on with {}", shown(effect)))? {
+    /// Takes the access of a committed effect. Returns whether its result is independent of the dirty keys.
+    pub fn admit(&mut self, access: Access) -> Result<bool, String> {
+        match access {
             Access::Nothing | Access::Unnamed => Ok(true),
             Access::Note => Ok(false),
             Access::Replaces(names) => {
@@ -99,7 +102,7 @@ impl DirtyKeys {
         self.keys.get(&database).and_then(|keys| keys.get(name)).is_some_and(|standing| standing.is_dirty)
     }
 
-    fn add(&mut self, (database, name): Name) -> Result<(), String> {
+    pub fn add(&mut self, (database, name): Name) -> Result<(), String> {
         if name == MAP_OF_SLOTS {
             return Err("the map of slots is among the keys".into());
         }
@@ -134,6 +137,13 @@ impl DirtyKeys {
         wanted.sort_by_key(|(_, (_, it))| (!it.is_dirty, it.link > 0, Reverse(it.link)));
         wanted.truncate(MAX_ASKED_KEYS);
         wanted.into_iter().map(|(database, (name, _))| Key { database, name: name.clone() }).collect()
+    }
+
+    /// The keys that are dirty now.
+    pub fn dirty(&self) -> Vec<Key> {
+        let all = self.keys.iter().flat_map(|(database, keys)| keys.iter().map(move |key| (*database, key)));
+        let dirty = all.filter(|(_, (_, standing))| standing.is_dirty);
+        dirty.map(|(database, (name, _))| Key { database, name: name.clone() }).collect()
     }
 
     /// All keys that have been dirty.

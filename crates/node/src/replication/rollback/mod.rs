@@ -39,7 +39,7 @@
 //! At the end, each key that was dirty counts as modified for `WATCH` and `CLIENT TRACKING`.
 
 pub mod answering;
-mod dirty_keys;
+pub(super) mod dirty_keys;
 #[cfg(test)]
 mod tests;
 
