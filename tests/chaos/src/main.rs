@@ -35,6 +35,9 @@ struct Arguments {
     /// Let nodes forward, and so judge patient clients, whatever the seed draws.
     #[arg(long)]
     forwarding: bool,
+    /// Add a round of writes that fail or crash on followers, whatever the seed draws.
+    #[arg(long)]
+    defects: bool,
     /// Put the nodes into zones, whatever the seed draws.
     #[arg(long)]
     zones: bool,
@@ -94,6 +97,9 @@ fn main() -> ExitCode {
         plan.features.extend(arguments.zones.then_some(Feature::Zones));
         if arguments.forwarding {
             plan.turn_on_forwarding(&scale);
+        }
+        if arguments.defects {
+            plan.turn_on_defects(&scale);
         }
         plan.retries_blindly = arguments.retry_blindly;
         plan.set_former_release(arguments.former_release);

@@ -113,6 +113,16 @@ pub enum Poison {
     SilentDeath,
 }
 
+/// What a write does to the servers that are fed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    Fails,
+    /// It fails, and its key is too large to be logged.
+    FailsOnLargeKey,
+    Crashes,
+    Asserts,
+}
+
 /// The server that a client is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
@@ -204,10 +214,13 @@ pub enum Fault {
     NewAddresses(Target),
     /// These faults have a round of their own, and need a run in its own network namespace.
     Drop(Target, Packets),
+    /// A write that the leader answers, and that its followers cannot execute. With a time in milliseconds, the leader
+    /// is killed so long after its answer. These faults have a round of their own.
+    Defect(Defect, Option<u64>),
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 42] = [
+pub const KINDS: [&str; 44] = [
     "kill",
     "kill several",
     "pause",
@@ -250,7 +263,10 @@ pub const KINDS: [&str; 42] = [
     DROPS[1],
     DROPS[2],
     WRONG_DUMPS,
+    DEFECTS[0],
+    DEFECTS[1],
 ];
+pub const DEFECTS: [&str; 2] = ["failing write", "crashing write"];
 /// In the order of [`Packets`].
 pub const DROPS: [&str; 3] = ["dropped loopback", "dropped peer port", "dropped client port"];
 /// Packets are dropped for longer than a status may take to say so.
@@ -320,6 +336,8 @@ impl Fault {
             Fault::ChangePassword => "password",
             Fault::ChangeSetting => "setting",
             Fault::SwitchRelease(_) => OTHER_RELEASE,
+            Fault::Defect(Defect::Fails | Defect::FailsOnLargeKey, _) => DEFECTS[0],
+            Fault::Defect(Defect::Crashes | Defect::Asserts, _) => DEFECTS[1],
             Fault::Resets => "reset",
             Fault::NewAddresses(_) => NEW_ADDRESSES,
             Fault::Drop(_, packets) => DROPS[*packets as usize],
@@ -395,6 +413,16 @@ impl Fault {
             "password" => Fault::ChangePassword,
             "setting" => Fault::ChangeSetting,
             OTHER_RELEASE => Fault::SwitchRelease(target),
+            "failing write" | "crashing write" => {
+                let defects = match kind {
+                    "failing write" => {
+                        &[Defect::Fails, Defect::Fails, Defect::Fails, Defect::FailsOnLargeKey][..]
+                    }
+                    _ => &[Defect::Crashes, Defect::Asserts],
+                };
+                let death_ms = random.chance(400).then(|| *random.pick(&[0, 2, 5, 10, 30, 100, 300, 1_000]));
+                Fault::Defect(*random.pick(defects), death_ms)
+            }
             "reset" => Fault::Resets,
             NEW_ADDRESSES => Fault::NewAddresses(target),
             "dropped loopback" => Fault::Drop(target, Packets::Loopback),
@@ -514,6 +542,9 @@ impl Plan {
         plan.draw_full_rollbacks(scale);
         plan.draw_drops();
         plan.draw_wrong_dumps();
+        if Random::new(seed, 106).chance(300) {
+            plan.turn_on_defects(scale);
+        }
         let random = &mut Random::new(seed, 68);
         if random.chance(400) {
             let fault = Fault::draw(NEW_ADDRESSES, nodes, random);
@@ -562,6 +593,27 @@ impl Plan {
         };
         let events = (0..2).map(event).collect();
         self.rounds.push(events);
+    }
+
+    /// Adds a round of [`Fault::Defect`]s, unless there is one.
+    pub fn turn_on_defects(&mut self, scale: &Scale) {
+        if self.has_defects() {
+            return;
+        }
+        let random = &mut Random::new(self.seed, 107);
+        let event = |number: u64| {
+            let fault = Fault::draw(DEFECTS[usize::from(random.chance(300))], self.nodes, random);
+            Event { at_ms: (2 + number) * FIRST_FAULT_MS, lasts_ms: random.between(0, 1_500), fault }
+        };
+        let events = (0..scale.round_ms.div_ceil(2_500)).map(event).collect();
+        // The round of new addresses stays the last.
+        let is_relocation = |events: &Vec<Event>| events.iter().any(|it| it.fault.kind() == NEW_ADDRESSES);
+        self.rounds.insert(self.rounds.iter().position(is_relocation).unwrap_or(self.rounds.len()), events);
+    }
+
+    /// Whether the servers need the module whose writes are replicated wrongly.
+    pub fn has_defects(&self) -> bool {
+        self.rounds.iter().flatten().any(|event| DEFECTS.contains(&event.fault.kind()))
     }
 
     pub fn turn_on_forwarding(&mut self, scale: &Scale) {

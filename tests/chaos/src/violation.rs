@@ -40,6 +40,8 @@ pub enum Violation {
     Unshared { node: usize, what: String },
     #[error("RAFT.CHANGES: {0}")]
     Changes(String),
+    #[error("a write that followers cannot execute: {0}")]
+    Defect(String),
     #[error("RAFT.WATCH: {0}")]
     Watch(String),
     #[error(

@@ -21,7 +21,7 @@ impl Fleet {
         let seeds = format!("seeds={}", self.addresses(None).join(","));
         let words = ["gateway=yes", &seeds, "cluster-user=gateway", "cluster-password=of-the-gateway"];
         let mut setup = Setup { module: Some(words.map(str::to_owned).into()), ..Setup::with_module() };
-        setup = tenants::with_users(setup);
+        setup = self.with_other_module(tenants::with_users(setup));
         if self.has(Feature::Password) {
             setup = setup.server_arguments(&format!("--requirepass {FIRST_PASSWORD}"));
         }

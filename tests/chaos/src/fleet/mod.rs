@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::effects::Effects;
 use crate::features::Feature;
+use crate::judges::defects;
 use crate::judges::patient::tenants;
 use crate::plan::{Duty, Plan};
 use crate::roster::Roster;
@@ -81,6 +82,8 @@ pub struct Node {
     pub disk_faults: u32,
     /// What its disk had refused when it was started.
     refused_before: u64,
+    /// How often it was started again after a write had crashed its server.
+    crashes: usize,
     /// A leader was asked to take it out.
     pub asked_to_go: bool,
     /// It was taken out of the cluster; its process still runs, and must refuse clients.
@@ -207,6 +210,7 @@ impl Fleet {
             paused: 0,
             disk_faults: 0,
             refused_before: 0,
+            crashes: 0,
             asked_to_go: false,
             leaving: false,
             gone: false,
@@ -217,6 +221,18 @@ impl Fleet {
     fn shim_environment(&self, control: &Control, log: &Path) -> Vec<(String, String)> {
         let paths = [("LD_PRELOAD", &*self.shim), ("CHAOS_CONTROL", control.path()), ("CHAOS_LOG", log)];
         paths.map(|(name, path)| (name.to_owned(), path.display().to_string())).into()
+    }
+
+    /// The path and the `argument` of the module whose writes are replicated wrongly, if the plan needs it.
+    fn other_module(&self, argument: &str) -> Option<String> {
+        self.plan.has_defects().then(|| format!("{} {argument}", cluster::built::other_module().display()))
+    }
+
+    /// Lets a server that is no member execute all commands of the log.
+    pub fn with_other_module(&self, setup: Setup) -> Setup {
+        self.other_module("sound")
+            .iter()
+            .fold(setup, |setup, line| setup.server_arguments(&format!("--loadmodule {line}")))
     }
 
     /// The shim controls of the nodes in order, followed by the gateway's control.
@@ -254,6 +270,7 @@ impl Fleet {
         ];
         settings.extend(self.has(Feature::Tls).then(|| ("tls-port", announced_port.to_string())));
         settings.extend(self.has(Feature::Forwarding).then(|| ("user", gateway::USER.to_owned())));
+        settings.extend(self.other_module("defects").map(|line| ("loadmodule", line)));
         settings.extend(tenants::settings_of_members(&self.plan));
         settings.extend(self.plan.settings_of(node));
         let [included, main] = ["raft.conf", "redis.conf"].map(|name| home.join(name));
@@ -420,7 +437,7 @@ impl Fleet {
         self.nodes[node].disk_faults = 0;
     }
 
-    /// Starts each node again that has ended because its disk failed. One that has ended because of its damaged snapshot,
+    /// Starts each node again that has ended because its disk failed, or at a defect of the plan. One that has ended because of its damaged snapshot,
     /// and has said so, is replaced as the manual says.
     ///
     /// # Errors
@@ -431,7 +448,11 @@ impl Fleet {
             if node.down > 0 || !node.server.has_exited() || node.disk_faults > 0 {
                 continue;
             }
-            if node.refused() == node.refused_before {
+            let crashes =
+                node.server.log_text().lines().filter(|line| defects::announces_crash(line)).count();
+            if std::mem::replace(&mut node.crashes, crashes) < crashes {
+                self.effects.add("servers that a fed write crashed", 1);
+            } else if node.refused() == node.refused_before {
                 if !node.blames_snapshot() {
                     return Err(Violation::Ended { node: number, last_lines: node.server.log_tail(5) });
                 }

@@ -76,7 +76,9 @@ pub fn rebuild(fleet: &Fleet, node: usize, directory: &Path, bound: Duration) ->
     drop(fs::remove_dir_all(&home)); // there may be none
     let written = fs::create_dir(&home).and_then(|()| fs::write(home.join("appendonly.aof"), export.stdout));
     written.map_err(setup_failed("the export of backups"))?;
-    let plain = Server::start(Setup::plain().directory(&home).server_arguments("--appendonly yes"));
+    let plain = Server::start(
+        fleet.with_other_module(Setup::plain()).directory(&home).server_arguments("--appendonly yes"),
+    );
     within(bound, || fleet.has_dataset_of(&plain).then_some(()))
         .ok_or_else(|| failed(format!("they rebuild another dataset, see {}", home.display())))
 }

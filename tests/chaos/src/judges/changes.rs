@@ -129,7 +129,7 @@ impl Reader {
         let history =
             within(PATIENCE, || fleet.ask(0, "RAFT.CHANGES HISTORY", PATIENCE).filter(|it| !it.is_error("")));
         let history = history.ok_or_else(|| fleet.not_alive("name of the history", PATIENCE))?.text();
-        let mirror = Server::start(Setup::plain());
+        let mirror = Server::start(fleet.with_other_module(Setup::plain()));
         let mut connection = mirror.connect();
         assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
         let has_former_release =

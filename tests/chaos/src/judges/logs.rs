@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use super::defects;
 use super::poison::announces_crash;
 use crate::fleet::Fleet;
 use crate::violation::{Result, Violation};
@@ -12,16 +13,19 @@ use cluster::damage::raftlog_tool;
 
 /// # Errors
 /// When a server's log has a crash report, even if the server was restarted since. A poison command that was sent to
-/// crash the server excuses one report of that process.
+/// crash the server excuses one report of that process, and so does a write with such a defect.
 pub fn find_crashes(fleet: &Fleet) -> Result<()> {
     const CRASHES: [&str; 3] = ["panicked at", "BUG REPORT START", "ASSERTION FAILED"];
     // The gateway counts as the last node.
     let servers = fleet.nodes.iter().map(|node| &node.server).chain(&fleet.gateway);
     for (node, text) in servers.map(cluster::Server::log_text).enumerate() {
-        let mut is_expected = false;
+        let (mut is_expected, mut is_defect) = (false, false);
         for line in text.lines() {
             is_expected = announces_crash(line) || is_expected && !line.contains(" is starting ");
+            // The report of an assertion has two of the marks.
+            is_defect = defects::announces_crash(line) || is_defect && !line.contains(" is starting ");
             let is_explained = line.contains("BUG REPORT START") && std::mem::take(&mut is_expected);
+            let is_explained = is_explained || is_defect && !line.contains(CRASHES[0]);
             if !is_explained && CRASHES.iter().any(|mark| line.contains(mark)) {
                 return Err(Violation::Crash { node, line: line.to_owned() });
             }

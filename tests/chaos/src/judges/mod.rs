@@ -6,6 +6,7 @@ pub mod backups;
 pub mod caches;
 pub mod changes;
 pub mod deadlines;
+pub mod defects;
 pub mod health;
 pub mod impatient;
 pub mod logins;

@@ -39,7 +39,7 @@ fn follow(replica: &mut Connection, roster: &Roster, port: u16) -> Option<Value>
 
 impl Replica {
     pub fn start(fleet: &Fleet) -> Replica {
-        let mut setup = Setup::plain();
+        let mut setup = fleet.with_other_module(Setup::plain());
         if let Some(tls) = &fleet.roster.tls {
             setup.arguments.extend_from_slice(&tls.arguments);
             setup = setup.server_arguments("--tls-replication yes");

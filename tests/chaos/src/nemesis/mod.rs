@@ -6,6 +6,7 @@
 //! | the network | a proxy between the peers cuts, stalls, delays, tears and flaps links; a leader that is cut off loads a function, and so needs a full rollback |
 //! | packets | nftables drops those of a node's port for peers or for clients, or of its loopback, in a round of their own |
 //! | forwarding | the shim resets single connections to the leader; a client sends an endless script, or a command that crashes or kills its server |
+//! | servers | a write of another module fails or crashes on the followers, and its leader may be killed; in a round of their own |
 //! | disks and clocks | the shim makes syncs and writes fail or hang, fills the disk and moves the clocks |
 //! | stored data | a wiped disk, or a flipped bit in a segment, an index file, META or a snapshot; on a minority of the voters in each round |
 //! | dumps | the shim adds a key that no server loads, and the leader dies at one step of that, in a round of its own |
@@ -17,6 +18,7 @@
 //! operator. It also replaces a node that refuses to start with its damaged snapshot.
 
 pub mod damage;
+mod defects;
 mod dumps;
 mod firewall;
 mod forwarding;
@@ -151,9 +153,9 @@ impl<'a> Nemesis<'a> {
             if let Some(event) =
                 events.peek().filter(|it| started.elapsed() >= Duration::from_millis(it.at_ms))
             {
-                if let Some(undo) = self.begin(&event.fault)? {
+                if let Some(undo) = self.begin(event)? {
                     *self.done.entry(event.fault.kind()).or_default() += 1;
-                    if matches!(event.fault, Fault::Poison(..)) {
+                    if matches!(event.fault, Fault::Poison(..) | Fault::Defect(..)) {
                         // Shift the schedule, so that the later faults keep their intervals.
                         started = Instant::now() - Duration::from_millis(event.at_ms);
                     }
@@ -358,7 +360,7 @@ impl<'a> Nemesis<'a> {
     }
 
     /// `None`: nobody was there whom it could be done to.
-    fn begin(&mut self, fault: &Fault) -> Result<Option<Undo>> {
+    fn begin(&mut self, Event { fault, lasts_ms, .. }: &Event) -> Result<Option<Undo>> {
         Ok(match *fault {
             Fault::Kill(target) => {
                 let node = self.resolve(target);
@@ -483,6 +485,7 @@ impl<'a> Nemesis<'a> {
             Fault::NewAddresses(target) => self.relocate(target)?,
             Fault::Drop(target, packets) => self.drop_packets(self.resolve(target), packets),
             Fault::Resets => self.fleet.gateway.is_some().then_some(Undo::Resets),
+            Fault::Defect(defect, death_ms) => self.break_write(defect, death_ms, *lasts_ms)?,
             Fault::Poison(poison, via) => self.poison(poison, via)?,
         })
     }
