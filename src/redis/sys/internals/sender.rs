@@ -36,14 +36,20 @@ pub(in crate::redis::sys) unsafe fn of(command: *mut raw::RedisModuleCommandFilt
 }
 
 /// Since Redis 7.2 the context of a filter has the words of the command, their number, and then a pointer to the client.
-const CLIENT_WORD: usize = 2;
+/// Patch releases of Redis 8 have put a flag before that pointer.
+const CLIENT_WORDS: [usize; 2] = [2, 3];
 
-/// Whether [`check`] has confirmed that layout for this server.
-static SHOWS_CLIENT: OnceLock<bool> = OnceLock::new();
+/// The word of the context in which [`check`] has found the client, or 0.
+static CLIENT_WORD: OnceLock<usize> = OnceLock::new();
 
 /// Whether [`connected`] can identify senders on this server.
 pub fn are_shown() -> bool {
-    SHOWS_CLIENT.get() == Some(&true)
+    client_word().is_some()
+}
+
+#[inline]
+fn client_word() -> Option<usize> {
+    CLIENT_WORD.get().copied().filter(|at| *at != 0)
 }
 
 /// The connected client that sent the command, or `None` if a script or module is calling. Those have internal clients,
@@ -58,7 +64,7 @@ pub(in crate::redis::sys) unsafe fn connected<'a>(
     let id = of(command)?;
     let found = Client::find(id);
     // SAFETY: the server has named this client in this turn, and none has disconnected since.
-    unsafe { Client::at(id, found) }.filter(|_| !are_shown() || found == shown(command))
+    unsafe { Client::at(id, found) }.filter(|_| client_word().is_none_or(|at| found == shown(command, at)))
 }
 
 /// On Redis 7.0 a client points to the words of its command within so many words of its start.
@@ -81,23 +87,25 @@ pub(in crate::redis::sys) unsafe fn has_sent(
 /// # Safety
 /// `command` is the context of the running filter.
 pub(in crate::redis::sys) unsafe fn check(command: *mut raw::RedisModuleCommandFilterCtx) {
-    SHOWS_CLIENT.get_or_init(|| {
+    CLIENT_WORD.get_or_init(|| {
         if !api::is_since_7_2() {
-            return false;
+            return 0;
         }
-        let is_shown = of(command).is_some_and(|client| symbols::client(client) == shown(command));
-        if !is_shown {
+        let client = of(command).map(symbols::client).filter(|client| !client.is_null());
+        let found = CLIENT_WORDS.into_iter().find(|at| client == Some(shown(command, *at)));
+        if found.is_none() {
             log::warn!("this server does not show who sends a command: data commands run inside the module, which costs more");
         }
-        is_shown
+        found.unwrap_or(0)
     });
 }
 
 /// # Safety
-/// `command` is the context of the running filter, on Redis 7.2 or newer or on Valkey.
-unsafe fn shown(command: *mut raw::RedisModuleCommandFilterCtx) -> *const c_void {
-    // SAFETY: since Redis 7.2 the context is that large, and it is alive.
-    unsafe { command.cast::<*const c_void>().add(CLIENT_WORD).read() }
+/// `command` is the context of the running filter, on Redis 7.2 or newer or on Valkey, and no earlier word than `at` is
+/// the client.
+unsafe fn shown(command: *mut raw::RedisModuleCommandFilterCtx, at: usize) -> *const c_void {
+    // SAFETY: the context is alive, and reaches at least to its client.
+    unsafe { command.cast::<*const c_void>().add(at).read() }
 }
 
 pub fn is_known() -> bool {
