@@ -223,6 +223,21 @@ enum FeedAnswer {
     Psync { replid: String, offset: i64 },
 }
 
+/// Whether a master may agree to this option of `REPLCONF`, and ignore it. A replica does without any other option that
+/// its master refuses, such as compression.
+pub fn changes_no_stream(option: &[u8]) -> bool {
+    const OPTIONS: [&str; 7] = [
+        "listening-port",
+        "ip-address",
+        "capa",
+        "version",
+        "set-cluster-node-id",
+        "rdb-no-compress",
+        "rdb-no-checksum",
+    ];
+    OPTIONS.iter().any(|known| option.eq_ignore_ascii_case(known.as_bytes()))
+}
+
 /// Answers one command of the replica as a master would.
 fn respond(stage: FeedStage, name: &[u8], args: &[&[u8]]) -> Result<FeedAnswer, FeedError> {
     let option = args.first().map(|option| option.to_ascii_uppercase()).unwrap_or_default();
@@ -233,6 +248,9 @@ fn respond(stage: FeedStage, name: &[u8], args: &[&[u8]]) -> Result<FeedAnswer, 
             Ok(FeedAnswer::Ack { offset })
         }
         (b"REPLCONF", _) if option == b"GETACK" => Ok(FeedAnswer::None),
+        (b"REPLCONF", FeedStage::Handshake) if !args.iter().step_by(2).all(|it| changes_no_stream(it)) => {
+            Ok(FeedAnswer::Text(b"-ERR Unrecognized REPLCONF option\r\n"))
+        }
         (b"REPLCONF" | b"AUTH", FeedStage::Handshake) => Ok(FeedAnswer::Text(b"+OK\r\n")),
         (b"PING", FeedStage::Handshake) => Ok(FeedAnswer::Text(b"+PONG\r\n")),
         (b"PSYNC", FeedStage::Handshake) => match args {

@@ -65,6 +65,7 @@ pub use dial::PeerStats;
 pub use dial_fault::DialFault;
 pub use error::{LinkError, Rejection, Rejections};
 pub use event::Event;
+pub use feed::changes_no_stream;
 pub use forwarding::{
     Aside, BatchOutcome, DECLINED, Forward, Forwarded, ForwardedSession, MEMBER_CONNECTIONS, ONLY_FOR_NODES,
     challenge, proof, proven_secret,

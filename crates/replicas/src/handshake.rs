@@ -72,7 +72,8 @@ fn configure(wish: &mut Wish, options: &[String]) -> Result<String, String> {
                         .into(),
                 );
             }
-            _ => {}
+            (option, _) if redisraft_net::changes_no_stream(option.as_bytes()) => {}
+            _ => return Err("ERR Unrecognized REPLCONF option".into()),
         }
     }
     Ok("+OK".into())

@@ -19,6 +19,8 @@ fn greeted_replica(node: &mut Node) -> Raw {
     replica.send(&command(&["replconf", "capa", "eof", "capa", "psync2"]));
     replica.send(&command(&["REPLCONF", "version", "8.0.2"]));
     replica.expect(node, "+OK\r\n+OK\r\n+OK\r\n+OK\r\n");
+    replica.send(&command(&["REPLCONF", "compression", "3"]));
+    replica.expect(node, "-ERR Unrecognized REPLCONF option\r\n");
     replica
 }
 
