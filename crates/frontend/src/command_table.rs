@@ -1,12 +1,13 @@
 //! Classifies commands by the server's own command table (`COMMAND`), so that the module needs no list of them.
 //!
 //! The flag `write` makes a command a write, `readonly` a read, and either with `blocking` a blocking command. Any
-//! other command is local: it affects the connection or this server, not the dataset. [`exception`] lists the commands
-//! whose flags are not enough, with reasons. Every command of every client is classified, so this takes one lookup
-//! (two with a subcommand) and no allocation.
+//! other command is local if it is [`reviewed`] or a module's: it affects the connection or this server, not the dataset.
+//! [`exception`] lists the commands whose flags are not enough, with reasons. Every command of every client is
+//! classified, so this takes one lookup (two with a subcommand) and no allocation.
 
 use crate::clients::workers::takes_job;
 use crate::command_names::CommandNames;
+use crate::dispatch::reviewed;
 use crate::gate::{Shows, exemptions};
 use crate::replay::feed_errors::Fed;
 use crate::replay::field_expiry::lets_fields_expire;
@@ -35,6 +36,8 @@ pub enum Class {
     Transaction,
     /// Would change the replication topology, and is refused.
     Replication,
+    /// Nobody has reviewed it, or it cannot work: see [`reviewed`].
+    Refused,
     /// `REPLCONF`: left to the server, because the module's own replication links use it.
     ReplConf,
     /// `CLUSTER`: answered by the module.
@@ -212,7 +215,7 @@ const STREAM_OPTIONS: [(&str, usize); 4] = [("block", 2), ("count", 2), ("group"
 
 impl CommandTable {
     /// Reads the reply of `COMMAND`. `ignored` holds the names of data commands that are to run locally, separated by
-    /// commas or blanks (`name` or `container|subcommand`); it has no effect on anything but reads and writes.
+    /// commas or blanks (`name` or `container|subcommand`); it has effect only on reads, writes and unreviewed commands.
     pub fn parse(reply: &Reply, ignored: &str) -> Result<Self, TableError> {
         let Reply::Array(commands) = reply else { return Err(TableError::NotATable) };
         let ignored: Vec<String> = ignored
@@ -432,6 +435,10 @@ fn parse_entry(command: &Reply, ignored: &[String]) -> Option<(String, Entry)> {
     }
     let has_flag = |flag: &str| flags.iter().any(|found| found.bytes() == Some(flag.as_bytes()));
     let mut class = exception(&name).unwrap_or_else(|| class_by_flags(has_flag));
+    let is_unreviewed = class == Class::Local && !has_flag("module") && !reviewed::is_reviewed(&name);
+    if reviewed::unsupported(&name).is_some() || is_unreviewed && !is_ignored(&name, ignored) {
+        class = Class::Refused;
+    }
     let is_data = matches!(class, Class::Read | Class::Write | Class::Blocking { .. });
     let mut shows = match class {
         _ if class.writes() => Shows::Anything,
@@ -508,8 +515,8 @@ fn class_by_flags(has_flag: impl Fn(&str) -> bool) -> Class {
 
 /// The class of a command whose flags are not enough to classify it. Subcommands are named in full.
 fn exception(name: &str) -> Option<Class> {
-    // These have no flag, but reveal the data that `FUNCTION LOAD` wrote.
-    if matches!(name, "function|list" | "function|dump") {
+    // These have no flag, but reveal the data that `FUNCTION LOAD` or `BLESS` wrote.
+    if matches!(name, "function|list" | "function|dump" | "bless|get") {
         return Some(Class::Read);
     }
     let container = name.split('|').next().unwrap_or(name);
@@ -718,6 +725,23 @@ mod tests {
         assert_eq!(classify(&table, "object encoding k"), Class::Read);
         assert_eq!(classify(&table, "replicaof no one"), Class::Replication);
         assert_eq!(classify(&table, "get"), Class::Unknown);
+    }
+
+    #[test]
+    fn a_new_command_runs_only_if_it_is_a_read_a_write_a_modules_or_ignored() {
+        let newer = "new.get 2 readonly\nnew.set 3 write\nnew.tool 1 module\nnewer 1 admin\nallowed 1 admin\n\
+                     acl -2 -\nacl|list 2 admin\nacl|newer 2 admin\nbless -2 -\nbless|set 3 write";
+        let table = CommandTable::parse(&reply_of(newer), "allowed bless").unwrap();
+        for (class, lines) in [
+            (Class::Read, "new.get k"),
+            (Class::Write, "new.set k v"),
+            (Class::Local, "new.tool;allowed;acl list"),
+            (Class::Refused, "newer;acl newer;bless set k"),
+        ] {
+            lines.split(';').for_each(|line| assert_eq!(classify(&table, line), class, "{line}"));
+        }
+        assert!(reviewed::error(&[b"BLESS", b"Set", b"k"]).contains("blessing"));
+        assert!(reviewed::error(&[b"newer"]).contains("newer than the module"));
     }
 
     #[test]

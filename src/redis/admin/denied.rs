@@ -6,6 +6,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::sender;
 use redisraft_frontend::clients::listeners::{begins_to_listen, needs_the_log};
+use redisraft_frontend::command_table::Class;
 use redisraft_frontend::dispatch::refusals::{GROUP_HAS_LEFT, denial, denial_of_sync};
 use redisraft_frontend::scripts::begins_debugging;
 use redisraft_model::replies::errors::REMOVED;
@@ -37,8 +38,9 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     if import::takes(ctx, state, command) {
         return state.import.replicaof(ctx, state, command);
     }
+    let class = if command.is_empty() { Class::Unknown } else { state.serving.look_up(command).class };
     let command: Vec<_> = command.iter().map(|word| word.bytes()).collect();
     let (status, port) = (state.serving.bridge.status(), module_settings::current().replication_port);
     let of_sync = command.first().and_then(|name| denial_of_sync(name, &status, port));
-    ctx.reply_error(of_sync.as_deref().unwrap_or(denial(&command, is_removed, &status)))
+    ctx.reply_error(of_sync.as_deref().unwrap_or(denial(class, &command, is_removed, &status)))
 }

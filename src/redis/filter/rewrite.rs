@@ -78,8 +78,13 @@ pub fn refuse(state: &'static Serving, command: &Filtered) {
     let words: Vec<&[u8]> = (0..).map_while(|at| command.word(at)).collect();
     let name =
         match command.sender().is_some_and(|client| state.clients.get(client.id()).transaction.is_some()) {
-            true => denial(&words, listeners::is_removed(state), &state.bridge.status())
-                .trim_start_matches("ERR "),
+            true => denial(
+                state.look_up(&command.words()).class,
+                &words,
+                listeners::is_removed(state),
+                &state.bridge.status(),
+            )
+            .trim_start_matches("ERR "),
             false => "RAFT.DENIED",
         };
     command.insert(0, &OwnedStr::new(name));

@@ -32,6 +32,7 @@ pub mod local;
 pub mod pipelined_reads;
 pub mod recording;
 pub mod refusals;
+pub mod reviewed;
 pub mod routing;
 pub mod stopped;
 pub mod timeouts;

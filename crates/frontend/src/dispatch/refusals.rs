@@ -78,7 +78,7 @@ pub fn is_refused<'w>(
 ) -> bool {
     let has = |at, wanted: &[u8]| word(at).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
     match class {
-        Class::Replication => true,
+        Class::Replication | Class::Refused => true,
         Class::Debug if needs_dataset(word) => is(Fact::IsGateway),
         Class::Debug => word(1).is_some() && !DEBUG_ALLOWED.iter().any(|allowed| has(1, allowed)),
         Class::Local if begins_to_listen(word) && is(Fact::IsRemoved) => true,
@@ -144,7 +144,10 @@ pub fn denial_of_sync(name: &[u8], status: &Status, replication_port: u64) -> Op
 }
 
 /// The error for a command that is refused whoever sends it.
-pub fn denial(command: &[&[u8]], is_removed: bool, status: &Status) -> &'static str {
+pub fn denial(class: Class, command: &[&[u8]], is_removed: bool, status: &Status) -> &'static str {
+    if class == Class::Refused {
+        return super::reviewed::error(command);
+    }
     let name = command.first().map_or(Vec::new(), |word| word.to_ascii_lowercase());
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
     if status.gateway.is_some() && needs_dataset(|at| command.get(at).copied()) {
@@ -192,7 +195,7 @@ mod tests {
                 )
             };
             assert_eq!([true, false].map(is_refused), [true, false]);
-            assert_eq!(denial(&[name], false, &Status::default()), LOADING);
+            assert_eq!(denial(Class::Local, &[name], false, &Status::default()), LOADING);
         }
     }
 }

@@ -104,7 +104,12 @@ fn rules_of(server: &impl Commands, user: &[u8]) -> Vec<Word> {
 fn words_of(described: &Reply) -> Vec<Word> {
     let mut words = Vec::new();
     for pair in described.elements().as_chunks::<2>().0 {
-        let sign: &[u8] = if pair[0].bytes() == Some(b"passwords") { b"#" } else { b"" };
+        let sign: &[u8] = match pair[0].bytes() {
+            Some(b"passwords") => b"#",
+            // `ACL LOAD` may have brought roles. Their names must not pass for rules.
+            Some(b"roles") => b"role=",
+            _ => b"",
+        };
         let values = if let Reply::Array(values) = &pair[1] { values } else { &pair[1..] };
         for value in values {
             match value.bytes() {
