@@ -286,3 +286,24 @@ fn a_priority_takes_blocked_and_postponed_clients_along() {
     }
     assert_eq!(administrator.run("LLEN jobs").integer(), 1);
 }
+
+#[test]
+fn valkey_refuses_a_write_behind_the_pause_of_its_transaction_if_the_module_would_replicate_that() {
+    let _serial = serial(seconds(60));
+    let server = Some(cluster::fetched_server("valkey-9.1"));
+    let mut cluster = Cluster::start_with(&Options { size: 1, server, ..Options::default() });
+    let leader = cluster.serving_leader();
+    let mut connection = cluster.connect(leader);
+    connection.run("SADD members 1 2");
+    for (write, is_refused) in [("SORT members STORE k", true), ("EVAL return 0", true), ("SET k v", false)] {
+        assert!(connection.run("MULTI").is_ok());
+        assert_eq!(connection.run("CLIENT PAUSE 1 WRITE").text(), "QUEUED");
+        assert_eq!(
+            connection.run(write).text().contains("make the pause the last command"),
+            is_refused,
+            "{write}"
+        );
+        assert_eq!(connection.run("EXEC").is_error("EXECABORT"), is_refused, "{write}");
+    }
+    assert_eq!(connection.run("GET k").text(), "v");
+}

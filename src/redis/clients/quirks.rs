@@ -19,6 +19,9 @@ pub struct Quirks {
     table: &'static RefCell<CommandTable>,
     /// Fields of hashes may expire.
     pub has_field_expiry: Cell<bool>,
+    /// The later patch releases of each Valkey drop what a module replicates during a pause, even in the transaction that has
+    /// begun that pause.
+    pub pause_stops_modules: bool,
     /// Valkey since 8.1: if `MOVE` or `COPY` finds an expired key in the target database, its `DEL` is replicated in
     /// the wrong database. This also affects native commands and scripts.
     misplaces_expiry: bool,
@@ -95,6 +98,7 @@ impl Quirks {
             planner: Planner::of(server),
             table,
             has_field_expiry: Cell::new(true),
+            pause_stops_modules: has(Kind::Valkey, [0, 0, 0], LATER),
             misplaces_expiry: has(Kind::Valkey, [8, 1, 0], LATER),
             copies_by_clock: has(Kind::Valkey, [9, 0, 0], LATER),
             hides_changed_vectors: has(Kind::Redis, [8, 0, 0], LATER),

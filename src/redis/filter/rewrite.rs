@@ -8,7 +8,7 @@ use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::command_table::Class;
 use redisraft_frontend::dispatch::Verdict;
 use redisraft_frontend::dispatch::local::{self, Rewrite};
-use redisraft_frontend::dispatch::refusals::denial;
+use redisraft_frontend::dispatch::refusals::{FOLLOWS_PAUSE, denial};
 use redisraft_frontend::gateways::tap_rights;
 use redisraft_frontend::once;
 use redisraft_frontend::shared_config::IN_TRANSACTION;
@@ -76,17 +76,13 @@ fn is_ping_of_feed(state: &Serving, command: &Filtered) -> bool {
 /// name, whose text gives the reason.
 pub fn refuse(state: &'static Serving, command: &Filtered) {
     let words: Vec<&[u8]> = (0..).map_while(|at| command.word(at)).collect();
-    let name =
-        match command.sender().is_some_and(|client| state.clients.get(client.id()).transaction.is_some()) {
-            true => denial(
-                state.look_up(&command.words()).class,
-                &words,
-                listeners::is_removed(state),
-                &state.bridge.status(),
-            )
+    let class = state.look_up(&command.words()).class;
+    let name = match command.sender().and_then(|client| state.clients.get(client.id()).transaction) {
+        Some(transaction) if transaction.pauses && class.writes() => FOLLOWS_PAUSE,
+        Some(_) => denial(class, &words, listeners::is_removed(state), &state.bridge.status())
             .trim_start_matches("ERR "),
-            false => "RAFT.DENIED",
-        };
+        None => "RAFT.DENIED",
+    };
     command.insert(0, &OwnedStr::new(name));
 }
 

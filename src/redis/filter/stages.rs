@@ -11,7 +11,7 @@ use crate::redis::sys::internals::io_jobs;
 use crate::redis::sys::output::{self, Client};
 use crate::redis::sys::process::crash_note;
 use redisraft_frontend::clients::Client as Record;
-use redisraft_frontend::command_table::Known;
+use redisraft_frontend::command_table::{Known, Step};
 use redisraft_frontend::dispatch::{Admits, Fact, Verdict, dispatch, postponed};
 use redisraft_frontend::forwarding::{LocalTransactions, Word};
 use redisraft_frontend::gate::Shows;
@@ -253,6 +253,9 @@ pub fn carry_out(filter: &Filter, command: &mut Filtered, known: &Known, noted: 
         _ => rewrite(filter, command, known.class, verdict),
     };
     if let Some((client, record)) = noted.client.zip(noted.record) {
+        if known.step == Step::Pause && state.quirks.pause_stops_modules {
+            state.clients.change(client.id(), |client| client.queue(|it| it.pauses = true));
+        }
         // A wrapper holds its own reply when it runs, and a refusal shows nothing.
         let held = if is_rewritten { Verdict::Native(Shows::Nothing) } else { verdict };
         if !hold(state, command, known, client, held) {

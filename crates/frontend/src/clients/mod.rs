@@ -35,6 +35,8 @@ pub struct Transaction {
     /// The slots of its commands, wrapped or not. Noted only while slots are checked.
     pub span: Span,
     pub flushes: bool,
+    /// A `CLIENT PAUSE` is queued, during which this server lets no module replicate.
+    pub pauses: bool,
     /// A group has refused one of its commands whatever the slot, or might have.
     pub is_unfit: bool,
 }

@@ -166,7 +166,10 @@ pub fn dispatch(
         Fact::IsQueuing => queues.is_some() && is(fact),
         _ => is(fact),
     });
+    let follows_pause = queues.and_then(|client| client.transaction).is_some_and(|it| it.pauses);
+    let may_need_module = command.is_script || matches!(verdict, Verdict::Wraps { .. });
     match verdict {
+        _ if follows_pause && command.class.writes() && may_need_module => Verdict::Refuses,
         _ if queues.is_some() => refused_when_queued(command, verdict, &is).unwrap_or(verdict),
         // A retry takes no memory.
         Verdict::Wraps { .. } if command.step == Step::Once => WRAPS,

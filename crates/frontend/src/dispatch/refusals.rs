@@ -12,6 +12,8 @@ use redisraft_text::number;
 pub const GROUP_HAS_LEFT: &str =
     "CLUSTERDOWN this group has left its deployment, and gets no messages: subscribe at another group";
 
+pub const FOLLOWS_PAUSE: &str = "not supported: Valkey would not replicate this write after CLIENT PAUSE; make the pause the last command";
+
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
 /// own dataset and are not linearizable.
 const DEBUG_ALLOWED: &[&[u8]] = &[
