@@ -8,6 +8,7 @@
 use crate::clients::workers::takes_job;
 use crate::command_names::CommandNames;
 use crate::dispatch::reviewed;
+use crate::dispatch::timeouts::{self, Unit};
 use crate::gate::{Shows, exemptions};
 use crate::replay::feed_errors::Fed;
 use crate::replay::field_expiry::lets_fields_expire;
@@ -208,6 +209,8 @@ pub struct CommandTable {
     stream_options: Vec<(Box<[u8]>, usize)>,
     /// The lower-case options of `SET`.
     set_options: Vec<Box<[u8]>>,
+    /// The blocking commands whose timeout has a fixed position.
+    timeouts: Vec<(String, (usize, Unit))>,
 }
 
 /// The stream options that every supported server has.
@@ -231,10 +234,10 @@ impl CommandTable {
         }
         let stream_options =
             STREAM_OPTIONS.map(|(name, words)| (name.as_bytes().into(), words)).into_iter().collect();
-        Ok(CommandTable { entries, stream_options, set_options: Vec::new() })
+        Ok(CommandTable { entries, stream_options, set_options: Vec::new(), timeouts: Vec::new() })
     }
 
-    /// Adds the options listed in the reply of `COMMAND DOCS XREAD XREADGROUP SET`.
+    /// Adds the options listed in the reply of `COMMAND DOCS` for `SET` and the [`Self::blocking_names`].
     pub fn learn_options(&mut self, docs: &Reply) {
         let options_of = |name| {
             let arguments = docs.field(name).and_then(|command| command.field("arguments"));
@@ -246,6 +249,21 @@ impl CommandTable {
             }
         }
         self.set_options = options_of("set").map(|(option, _)| option).collect();
+        let with_timeout =
+            |name: String| timeouts::documented(docs.field(&name)?).map(|timeout| (name, timeout));
+        self.timeouts = self.blocking_names().into_iter().filter_map(with_timeout).collect();
+    }
+
+    pub fn blocking_names(&self) -> Vec<String> {
+        let blocks = |name: &String| {
+            self.find(name.as_bytes(), None)
+                .is_some_and(|it| matches!(it.known.class, Class::Blocking { .. }))
+        };
+        self.names().into_iter().filter(blocks).collect()
+    }
+
+    pub fn documented_timeout(&self, name: &[u8]) -> Option<(usize, Unit)> {
+        self.timeouts.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes())).map(|it| it.1)
     }
 
     /// Whether this server's `SET` has the option, which is named in lower case.

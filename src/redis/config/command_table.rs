@@ -12,7 +12,10 @@ pub fn read(ctx: &Ctx, settings: &Settings) -> Result<CommandTable, String> {
     let mut commands = ctx.call(&["COMMAND"])?.to_reply();
     command_flags::complete(&mut commands)?;
     let mut table = CommandTable::parse(&commands, &ignored).map_err(|error| error.to_string())?;
-    table.learn_options(&ctx.call(&["COMMAND", "DOCS", "XREAD", "XREADGROUP", "SET"])?.to_reply());
+    let blocking = table.blocking_names();
+    let words =
+        Vec::from_iter(["COMMAND", "DOCS", "SET"].into_iter().chain(blocking.iter().map(String::as_str)));
+    table.learn_options(&ctx.call(&words)?.to_reply());
     let names = table.names();
     let words: Vec<&str> = ["COMMAND", "INFO"].into_iter().chain(names.iter().map(String::as_str)).collect();
     let moved = renamed(&names, &ctx.call(&words)?.to_reply()).map_err(|error| error.to_string())?;

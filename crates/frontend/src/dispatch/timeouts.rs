@@ -1,6 +1,7 @@
 //! Finds the timeout of a blocking command, and writes a shorter one in its place.
 
 use crate::command_table::CommandTable;
+use redisraft_resp::Reply;
 use redisraft_text::number;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ const OPTION_OF_WATCH: Locate = |_, words| {
     names.rev().find(|at| words[*at].eq_ignore_ascii_case(b"block")).map(|at| at + 1)
 };
 
-/// A forwarded command keeps its deadline only if it has a row here.
+/// A forwarded command keeps its deadline only if it has a row here, or if the server has [`documented`] its timeout.
 const TIMEOUTS: &[(&str, Locate, Unit)] = &[
     ("blpop", LAST, Unit::Seconds),
     ("brpop", LAST, Unit::Seconds),
@@ -46,6 +47,30 @@ fn row(name: &[u8]) -> Option<(Locate, Unit)> {
     found.map(|(_, locate, unit)| (*locate, *unit))
 }
 
+/// The position of the timeout in an entry of `COMMAND DOCS`, if only single words come before it.
+pub fn documented(docs: &Reply) -> Option<(usize, Unit)> {
+    let arguments = docs.field("arguments")?.elements();
+    let is = |argument: &Reply, field, text: &str| {
+        argument.field(field).and_then(Reply::bytes) == Some(text.as_bytes())
+    };
+    let at = arguments.iter().position(|argument| is(argument, "name", "timeout"))?;
+    let is_word = |argument: &Reply| {
+        let is_pure = |one: &Reply| is(one, "type", "pure-token");
+        let is_choice = is(argument, "type", "oneof")
+            && argument.field("arguments").is_some_and(|all| all.elements().iter().all(is_pure));
+        let is_single = ["flags", "token"].iter().all(|field| argument.field(field).is_none());
+        is_single && (is_choice || argument.field("arguments").is_none())
+    };
+    let is_in_seconds = is(&arguments[at], "type", "double");
+    (is_in_seconds && arguments[..=at].iter().all(is_word)).then_some((at + 1, Unit::Seconds))
+}
+
+/// The position and unit of the timeout, or `None` for a command that is not known.
+fn find(table: &CommandTable, words: &[&[u8]]) -> Option<(Option<usize>, Unit)> {
+    let documented = || table.documented_timeout(words[0]).map(|(position, unit)| (Some(position), unit));
+    row(words[0]).map(|(locate, unit)| (locate(table, words), unit)).or_else(documented)
+}
+
 impl Unit {
     /// Returns `None` for a word that the server refuses.
     fn milliseconds(self, word: &[u8]) -> Option<i64> {
@@ -58,11 +83,11 @@ impl Unit {
     }
 }
 
-/// The command's timeout, where 0 means no limit. Returns `None` if it is invalid. A command without a row is taken to
-/// end in seconds, as most do.
+/// The command's timeout, where 0 means no limit. Returns `None` if it is invalid. A command that is not known is taken
+/// to end in seconds, as most do.
 pub fn timeout_ms(table: &CommandTable, words: &[&[u8]]) -> Option<i64> {
-    let (locate, unit) = row(words[0]).unwrap_or((LAST, Unit::Seconds));
-    unit.milliseconds(words.get(locate(table, words)?)?)
+    let (position, unit) = find(table, words).unwrap_or((LAST(table, words), Unit::Seconds));
+    unit.milliseconds(words.get(position?)?)
 }
 
 /// A timeout that ends.
@@ -75,10 +100,10 @@ pub struct Timeout {
 }
 
 impl Timeout {
-    /// Returns `None` for a command that waits for ever, has no row, or will be refused. Such a command must stay as it is.
+    /// Returns `None` for a command that waits for ever, is not known, or will be refused. Such a command must stay as it is.
     pub fn of(table: &CommandTable, words: &[&[u8]]) -> Option<Timeout> {
-        let (locate, unit) = row(words[0])?;
-        let position = locate(table, words)?;
+        let (position, unit) = find(table, words)?;
+        let position = position?;
         let length_ms = unit.milliseconds(words.get(position)?).filter(|ms| (1..MAX_MS).contains(ms))?;
         Some(Timeout { position, unit, length: Duration::from_millis(length_ms as u64) })
     }
@@ -125,6 +150,25 @@ mod tests {
         ] {
             assert_eq!(timeout_ms(&table(), &words(line)), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn the_timeout_of_a_new_command_is_learned_from_the_server() {
+        let map = |pairs: Vec<(&str, Reply)>| {
+            Reply::Array(
+                pairs.into_iter().flat_map(|(name, value)| [Reply::Bulk(name.into()), value]).collect(),
+            )
+        };
+        let argument = |(name, kind): (&str, &str)| {
+            map(vec![("name", Reply::Bulk(name.into())), ("type", Reply::Bulk(kind.into()))])
+        };
+        let arguments = [("from", "key"), ("to", "key"), ("timeout", "double"), ("count", "integer")];
+        let command = map(vec![("arguments", Reply::Array(arguments.map(argument).into()))]);
+        let mut table = CommandTable::parse(&reply_of("bnew -4 write,blocking"), "").unwrap();
+        assert_eq!(table.blocking_names(), ["bnew"]);
+        table.learn_options(&map(vec![("bnew", command)]));
+        assert_eq!(timeout_ms(&table, &words("BNEW a b 0.3 COUNT 4")), Some(300));
+        assert_eq!(Timeout::of(&table, &words("bnew a b 2 COUNT 4")).map(|it| it.position), Some(3));
     }
 
     #[test]
