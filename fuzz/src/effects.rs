@@ -5,6 +5,7 @@ use crate::input::{self, Input};
 use crate::memory::within;
 use redisraft_frontend::replay::append_only::Replay;
 use redisraft_model::dataset::failures::Note;
+use redisraft_model::effects::keys;
 use redisraft_model::records::failures::Record;
 use redisraft_model::records::implicit_deletions::Cause;
 use redisraft_model::records::receipts::{Scanner, effects_length, is_control_record};
@@ -17,8 +18,6 @@ use redisraft_text::glob;
 #[path = "../../raftlog-tool/src/effects.rs"]
 #[allow(dead_code)]
 mod commands;
-#[path = "../../raftlog-tool/src/keys.rs"]
-mod keys;
 #[path = "../../raftlog-tool/src/pattern.rs"]
 mod pattern;
 

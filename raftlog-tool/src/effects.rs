@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use redisraft_resp::{Effect, EffectWalk, RespError};
 
-use super::keys;
+use redisraft_model::effects::keys;
 
 /// Why a walk has ended before the end of its payload. Returns `None` if all bytes are commands.
 pub fn damage(walk: &EffectWalk) -> Option<String> {

@@ -16,7 +16,6 @@ mod find;
 mod follow;
 mod generate;
 mod holder;
-mod keys;
 mod lock;
 mod meta;
 mod object;

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Makes raftlog-tool/src/keys.txt anew: where the keys of commands stand, by the COMMAND of the installed server and of all others
-# that scripts/servers.sh fetches.
+# Makes crates/model/src/effects/keys.txt anew: where the keys of commands stand, by the COMMAND of the installed server and of
+# all others that scripts/servers.sh fetches.
 set -euo pipefail
 . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
 
 scripts/servers.sh
-table=raftlog-tool/src/keys.txt
+table=crates/model/src/effects/keys.txt
 grep '^#' "$table" >"$table.new"
 mv "$table.new" "$table"
 for server in "$(command -v redis-server)" "$PWD"/target/servers/*/redis-server; do

@@ -458,7 +458,7 @@ fn a_leader_answers_like_a_plain_server() {
     );
 }
 
-/// The key specifications of each command that this server lists, in the form of `raftlog-tool/src/keys.txt`.
+/// The key specifications of each command that this server lists, in the form of `crates/model/src/effects/keys.txt`.
 fn key_specifications(connection: &mut Connection) -> BTreeMap<String, String> {
     let table = connection.run("COMMAND");
     let mut open: Vec<&Value> = table.array().iter().collect();
@@ -517,7 +517,7 @@ fn the_tool_knows_where_the_keys_of_each_command_stand() {
     let server = Server::start(Setup::plain());
     let specifications = key_specifications(&mut server.connect());
     assert!(specifications.len() > 300, "the server lists {} commands", specifications.len());
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/raftlog-tool/src/keys.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/model/src/effects/keys.txt");
     let text = std::fs::read_to_string(path).expect("the tool's table");
     let (head, lines): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.starts_with('#'));
     let known = lines.iter().map(|line| line.split_once(' ').unwrap_or((line, "")));

@@ -4,6 +4,7 @@
 //! changes no other key. So these are missing: `SWAPDB`, `SORT` with its patterns, and the commands of loaded modules.
 //! Commands that a server replicates as other ones, such as `BLPOP` and `XREADGROUP`, are not in a log.
 
+use super::keys;
 use redisraft_resp::Effect;
 
 /// A database and the name of a key.
@@ -70,7 +71,7 @@ pub fn of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
         b"pfcount" | b"pfmerge" => changes(keys(1, end, 1)?),
         b"msetnx" => changes(keys(1, end, 2)?),
         b"msetex" => changes(keys(2, 2 + 2 * count(1)?, 2)?),
-        b"move" if end == 3 => {
+        b"move" if end == 3 || end == 4 && is(3, "replace") => {
             changes(vec![(database, effect.argument(1)?), (effect.number(2)?, effect.argument(1)?)])
         }
         b"copy" => {
@@ -123,7 +124,13 @@ pub fn written<'p>(effect: &Effect<'p, '_>) -> Option<Vec<Name<'p>>> {
                     .collect(),
             )
         }
-        None => None,
+        // These reach other databases, and a module's command may change keys that it does not name.
+        None if is_among(name, &[b"move", b"copy"]) || module.is_some() || effect.len() < 2 => None,
+        None => {
+            let word = |at| effect.argument(at).unwrap_or_default();
+            let positions = keys::known_positions(effect.len(), word).filter(|all| !all.is_empty())?;
+            Some(positions.into_iter().map(|at| here(word(at))).collect())
+        }
     }
 }
 
@@ -165,6 +172,7 @@ mod tests {
             ("LMOVE a b LEFT LEFT", "2a 2b < "),
             ("SMOVE a b m", "2a 2b < "),
             ("MOVE a 7", "2a 7a < "),
+            ("MOVE a 7 REPLACE", "2a 7a < "),
             ("COPY a b", "2b < 2a"),
             ("COPY a b DB 1 REPLACE db 4", "4b < 2a"),
             ("SUNIONSTORE a b c", "2a < 2b 2c"),
@@ -181,17 +189,37 @@ mod tests {
 
     #[test]
     fn what_is_not_understood_is_not_known() {
-        let commands = "SWAPDB 0 1;SORT a BY w* STORE b;JSON.SET a $ 1;TS.ADD a;COPY a b DB\0 1;MOVE a 1 REPLACE;MOVE a x;INCR;\
+        let commands = "SWAPDB 0 1;SORT a BY w* STORE b;JSON.SET a $ 1;TS.ADD a;COPY a b DB\0 1;MOVE a 1 NEWER;MOVE a x;INCR;\
                         ZUNIONSTORE a 4000000000 b;SELECT x;A_NAME_THAT_IS_LONGER_THAN_ALL a";
         for command in commands.split(';') {
             assert_eq!(described(command), "None", "{command}");
         }
     }
 
-    /// The tool's table is made from the `COMMAND` of all supported servers.
+    #[test]
+    fn a_write_that_only_the_servers_know_changes_the_keys_that_it_names() {
+        let written = |command: &str| {
+            let payload = entry(command);
+            let keys = written(&redisraft_resp::effects(&payload).step().unwrap())?;
+            Some(keys.iter().map(|(_, key)| key.escape_ascii().to_string()).collect::<Vec<_>>().join(" "))
+        };
+        for (command, keys) in [
+            ("SADDEX s EX 9 MEMBERS 1 m", "s"),
+            ("ZMOVE a b MIN", "a b"),
+            ("BLESS CLEAR k NO-EVICT", "k"),
+            ("PHSET k p FIELDS 1 f v", "k"),
+        ] {
+            assert_eq!(written(command).as_deref(), Some(keys), "{command}");
+        }
+        for command in ["SWAPDB 0 1", "MOVE a 1 NEWER", "TS.ADD a 1 2", "NEWER a"] {
+            assert_eq!(written(command), None, "{command}");
+        }
+    }
+
+    /// The table is made from the `COMMAND` of all supported servers.
     #[test]
     fn the_servers_agree_on_the_effects_with_one_key() {
-        let table = include_str!("../../../../raftlog-tool/src/keys.txt");
+        let table = include_str!("keys.txt");
         for name in ONE_KEY.split(' ') {
             assert!(has_one_key(name.as_bytes()), "{name} is out of order");
             assert!(table.lines().any(|line| line == format!("{name} 1:0,1,0")), "{name}");

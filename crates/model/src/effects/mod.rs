@@ -2,5 +2,6 @@
 
 pub mod access;
 pub mod corrections;
+pub mod keys;
 pub mod stream_options;
 pub mod touched;

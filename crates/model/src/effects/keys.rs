@@ -1,4 +1,4 @@
-//! Finds the keys of a command. The tool has no server to ask, so it uses `keys.txt`, which is generated from the
+//! Finds the keys of a command where there is no server to ask, as in `raftlog-tool`. `keys.txt` is generated from the
 //! servers' `COMMAND`.
 
 use std::collections::HashMap;
@@ -106,15 +106,19 @@ pub fn positions<'p>(length: usize, argument: impl Fn(usize) -> &'p [u8] + Copy)
     if length < 2 || argument(0).is_empty() {
         return Vec::new();
     }
-    let specs = match lookup(&[argument(0)]) {
-        Some(Keys::OfSubcommand) => lookup(&[argument(0), b"|", argument(1)]),
+    known_positions(length, argument).unwrap_or_else(|| vec![1])
+}
+
+/// Like [`positions`], but `None` for an unknown command. It must have at least two words.
+pub fn known_positions<'p>(length: usize, argument: impl Fn(usize) -> &'p [u8] + Copy) -> Option<Vec<usize>> {
+    let specs = match lookup(&[argument(0)])? {
+        Keys::OfSubcommand => lookup(&[argument(0), b"|", argument(1)])?,
         found => found,
     };
-    match specs {
-        Some(Keys::At(specs)) => specs.iter().flat_map(|spec| spec.positions(length, argument)).collect(),
-        Some(Keys::OfSubcommand) => Vec::new(),
-        None => vec![1],
-    }
+    Some(match specs {
+        Keys::At(specs) => specs.iter().flat_map(|spec| spec.positions(length, argument)).collect(),
+        Keys::OfSubcommand => Vec::new(),
+    })
 }
 
 fn lookup(parts: &[&[u8]]) -> Option<&'static Keys> {
