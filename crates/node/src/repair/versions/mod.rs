@@ -325,7 +325,9 @@ fn patience_view<W: World>(node: &Node, world: &W) -> patience::View {
     };
     patience::View {
         now_us: world.now_us(),
-        has_leader: matches!(leader(node, world), Leader::Other { .. }),
+        // A node that abstains never stands, and so never forgets its leader.
+        has_leader: matches!(leader(node, world), Leader::Other { .. })
+            && node.hears_other_leader(world.now_us()),
         hears_majority: others().filter(is_heard).count() + 1 > voters.len() / 2,
         has_rival: others().any(is_rival),
     }
