@@ -37,7 +37,12 @@ impl Simulation {
         for periods in 1.. {
             let backlog = self.subscribers_backlog();
             self.run_until(healed_us + periods * CONVERGE_US, |simulation| simulation.unfinished().is_none());
-            if self.unfinished().is_none() || !(1..backlog).contains(&self.subscribers_backlog()) {
+            // After dumps that have failed, a node pauses for up to a minute.
+            let may_pause = periods * CONVERGE_US <= 60_000_000
+                && (0..self.machines.len()).any(|host| self.unloadable_at(host).is_some());
+            if self.unfinished().is_none()
+                || !(may_pause || (1..backlog).contains(&self.subscribers_backlog()))
+            {
                 break;
             }
         }
