@@ -22,6 +22,8 @@ pub struct Losses {
     /// For each entry that a leader has appended while in doubt, that leader's exposed keys.
     declared: BTreeMap<(Index, Term), BTreeMap<Key, Item>>,
     committed: u64,
+    /// The keys that each loss has changed, by its entry.
+    changes: BTreeMap<Index, Vec<(Key, Option<Item>)>>,
 }
 
 impl Losses {
@@ -34,13 +36,28 @@ impl Losses {
         };
         coverage::mark("loss accepted");
         self.committed += 1;
-        let (kept, before) = (&self.declared[&(entry.index, entry.term)], reference.exposed());
+        // The leader may have appended further entries in the same turn.
+        let mut later = self.declared.range((entry.index, 0)..);
+        let (_, kept) = later.find(|((_, term), _)| *term == entry.term).expect("its leader was in doubt");
+        let before = reference.exposed();
         let is_vague =
             loss.number == 0 || ["other keys", "not known"].iter().any(|it| loss.text.contains(it));
         for key in kept.keys().chain(before.keys()).filter(|key| kept.get(*key) != before.get(*key)) {
             let name = rollback::Key { database: key.0, name: key.1.clone() }.to_string();
             assert!(is_vague || loss.text.contains(&name), "J5: {name} is lost, and not named: {loss}");
-            reference.replace(key.clone(), kept.get(key).cloned());
+            self.changes.entry(entry.index).or_default().push((key.clone(), kept.get(key).cloned()));
+        }
+        self.apply(entry.index, reference);
+    }
+
+    pub fn have_changed(&self, db: u32, name: &[u8]) -> bool {
+        self.changes.values().flatten().any(|(key, _)| key.0 == db && key.1 == name)
+    }
+
+    /// Changes the keys that a loss in this entry has changed.
+    pub fn apply(&self, index: Index, dataset: &mut Dataset) {
+        for (key, item) in self.changes.get(&index).into_iter().flatten() {
+            dataset.replace(key.clone(), item.clone());
         }
     }
 }

@@ -167,6 +167,7 @@ impl Simulation {
                     eras.written(words);
                 }
             });
+            self.judge.losses.apply(index, &mut dataset);
             pasts.extend(wanted.contains(&index).then(|| (index, dataset.clone())));
         }
         for (at, order) in orders.iter().enumerate() {

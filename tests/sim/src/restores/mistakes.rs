@@ -7,6 +7,7 @@
 use super::judge::receipt;
 use super::{Order, Target};
 use crate::coverage;
+use crate::defects::Losses;
 use crate::eviction::LASTING_MS;
 use crate::features::Feature;
 use crate::redis::dataset::{Dataset, LIST_DB, TEXT_DB, each_command};
@@ -51,10 +52,20 @@ impl Order {
 
     /// Checks the result of a restore. The first pair has the models before and after the mistake, and the second pair
     /// those before and after the restore.
-    fn check_kept(&self, [past, wrong]: [&Model; 2], [before, after]: [&Model; 2], planned: &Model) {
+    fn check_kept(
+        &self,
+        [past, wrong]: [&Model; 2],
+        [before, after]: [&Model; 2],
+        planned: &Model,
+        losses: &Losses,
+    ) {
         let pattern = self.pattern.unwrap_or("*").as_bytes();
         for db in [TEXT_DB, LIST_DB] {
             for key in [past, before, after].iter().flat_map(|model| model.dataset.keys_in(db)) {
+                // A loss changes a key without a write, so it is neither part of a mistake nor a later write.
+                if losses.have_changed(db, key) {
+                    continue;
+                }
                 let value = |model: &Model| model.dataset.dump_key(db, key);
                 let returns =
                     glob::matches(pattern, key) && before.version(db, key) == wrong.version(db, key);
@@ -146,6 +157,7 @@ impl Simulation {
                     flushes.extend(before.map(|before| (index, [before, model.clone()])));
                 }
             });
+            self.judge.losses.apply(index, &mut model.dataset);
             entries
                 .extend(orders.iter().any(|order| is_wanted(order, index)).then(|| (index, model.clone())));
         }
@@ -162,7 +174,7 @@ impl Simulation {
                     flushes[&index].each_ref()
                 }
             };
-            order.check_kept(mistake, restore.each_ref(), &entries[&order.planned_at]);
+            order.check_kept(mistake, restore.each_ref(), &entries[&order.planned_at], &self.judge.losses);
         }
     }
 }
