@@ -4,7 +4,7 @@
 use redisraft_model::records::failures::Record;
 
 const OTHER_WAYS: &str = "Take an earlier moment, or one after the next backup. With raft.skip-failing-commands yes the \
-                          result lacks those writes";
+                          result may lack writes";
 
 /// Fails if, by the temporary server's `log`, its dataset lacks writes.
 pub fn check(log: &str) -> Result<(), String> {
@@ -17,7 +17,14 @@ pub fn check(log: &str) -> Result<(), String> {
                 let is_mended = |name: String| name == "exec" || commands.split(' ').any(|it| it == name);
                 failed.retain(|(_, command)| !is_mended(name_of(command)))
             }
-            (_, Some(Record::Gap | Record::Lost(_))) if let Some((_, command)) = failed.last() => {
+            // Even if this server has executed the lost write, the cluster has gone on without it.
+            (_, Some(Record::Lost(loss))) => {
+                return Err(format!(
+                    "the cluster has lost writes before that moment (loss {}). {OTHER_WAYS}",
+                    loss.number
+                ));
+            }
+            (_, Some(Record::Gap)) if let Some((_, command)) = failed.last() => {
                 return Err(format!(
                     "no server can execute a logged {command} before that moment. {OTHER_WAYS}"
                 ));
@@ -89,8 +96,11 @@ mod tests {
     #[test]
     fn the_failure_of_another_module_counts_if_a_gap_follows() {
         assert_eq!(checked("!bf.madd"), Ok(()));
-        for events in ["!bf.madd,gap", "!bf.madd,lost 7 text"] {
-            assert!(checked(events).is_err_and(|error| error.contains("logged 'bf.madd'")), "{events}");
-        }
+        assert!(checked("!bf.madd,gap").is_err_and(|error| error.contains("logged 'bf.madd'")));
+    }
+
+    #[test]
+    fn no_log_is_executed_across_a_loss() {
+        assert!(checked("lost 7 text").is_err_and(|error| error.contains("(loss 7)")));
     }
 }

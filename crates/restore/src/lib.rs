@@ -31,7 +31,7 @@ pub mod auth;
 mod command;
 pub mod deployment;
 mod expiry;
-mod failures;
+pub mod failures;
 mod files;
 mod gaps;
 mod given_dump;

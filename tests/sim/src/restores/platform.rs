@@ -124,8 +124,12 @@ impl Platform for Simulated {
         _: &Recipe,
         _: &dyn Fn() -> Result<(), String>,
     ) -> Result<Box<dyn Stream>, String> {
-        let mut dataset =
-            Dataset::of_append_only(&std::fs::read(directory.join(PAST_FILE)).expect("it is written"));
+        let file = std::fs::read(directory.join(PAST_FILE)).expect("it is written");
+        // This server executes all commands, so its log has only the records about failures.
+        let text = String::from_utf8_lossy(&file);
+        let records = text.lines().filter(|line| line.starts_with("raft failure "));
+        redisraft_restore::failures::check(&records.map(|it| format!("1:M # {it}\n")).collect::<String>())?;
+        let mut dataset = Dataset::of_append_only(&file);
         for (db, key) in dataset.expired(threads::server_clock_ms()) {
             dataset.apply(db, &[b"DEL", &key]);
         }
