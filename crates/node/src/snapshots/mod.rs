@@ -423,7 +423,7 @@ impl Node {
                 has_helper: helper.is_some(),
                 is_only_member: self.members().0.len() == 1,
                 is_receiving: self.snapshots.transfers.is_installing(),
-                committed: self.committed,
+                committed: if self.is_renewed_by(Index::MAX) { 0 } else { self.committed },
             };
             if let Some((leader, through)) = helper.zip(self.snapshots.unloadable.turn(&view)) {
                 world.send(leader, Frame::Comparison(ComparisonFrame::Renew { through }));

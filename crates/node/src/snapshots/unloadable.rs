@@ -61,7 +61,8 @@ pub(super) struct View {
     pub has_helper: bool,
     pub is_only_member: bool,
     pub is_receiving: bool,
-    /// The log and the snapshot of this node cover the entries up to this one, and they are committed.
+    /// The log and the snapshot of this node cover the entries up to this one, and they are committed. It is 0 if they give
+    /// a wrong dataset.
     pub committed: Index,
 }
 
