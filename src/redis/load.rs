@@ -29,7 +29,6 @@ use redisraft_backup::LocalNode;
 use redisraft_config::options::Arguments;
 use redisraft_config::{config_lines, output_limit};
 use redisraft_frontend::command_table::CommandTable;
-use redisraft_frontend::dispatch::reviewed;
 use redisraft_frontend::gate::self_test::Tester;
 use redisraft_frontend::gate::{self, Limits};
 use redisraft_gateway::Gateway;
@@ -65,8 +64,6 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     if let Some(reason) = info::release(ctx).and_then(Server::refusal) {
         return Err(reason);
     }
-    let roles = ctx.call(&["ACL", "ROLES"]).map_or(0, |roles| roles.to_reply().elements().len());
-    reviewed::refusal_of_roles(roles).map_or(Ok(()), Err)?;
     removed::check(ctx, quirks::may_lack_ping_and_select(info::release(ctx)))?;
     let arguments: Vec<&[u8]> = words.iter().map(|word| word.bytes()).collect();
     let arguments = Arguments::parse(&arguments).map_err(|error| error.to_string())?;

@@ -6,14 +6,16 @@
 const REVIEWED: &str = include_str!("reviewed.txt");
 
 /// The commands that cannot work, by the start of their name, with their errors.
-const UNSUPPORTED: [(&str, &str); 5] = [
+const UNSUPPORTED: [(&str, &str); 6] = [
     ("acl|setrole", ROLES),
     ("acl|delrole", ROLES),
     ("backup", "ERR not supported: the server's own backup would lack writes; use RAFT.BACKUP"),
     ("bless|set", "ERR not supported: a rollback, a restore or a move of slots would drop the blessing"),
     ("himport", "ERR not supported: a fieldset would stay on one server; use HSET"),
+    ("phscan", "ERR not supported: its cursor would miss fields after a change of leader; use PHGETALL"),
 ];
-const ROLES: &str = "ERR not supported: ACL roles would stay on one node; give the rights to the users";
+const ROLES: &str =
+    "ERR not supported: a change of an ACL role would stay on one node; give the rights to the users";
 const UNREVIEWED: &str = "ERR not supported: this command is newer than the module, and might act on one node alone; \
                           upgrade the module, or name the command in raft.ignored-commands";
 
@@ -35,11 +37,4 @@ pub fn is_reviewed(name: &str) -> bool {
 pub fn error(command: &[&[u8]]) -> &'static str {
     let name = command[..command.len().min(2)].join(&b'|').to_ascii_lowercase();
     unsupported(&String::from_utf8_lossy(&name)).unwrap_or(UNREVIEWED)
-}
-
-/// Why the module does not load in a server with so many ACL roles, if it does not.
-pub fn refusal_of_roles(count: usize) -> Option<String> {
-    (count > 0).then(|| {
-        "this server has ACL roles, which nodes cannot share yet: give their rights to the users, and remove the roles".into()
-    })
 }

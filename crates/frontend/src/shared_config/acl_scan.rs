@@ -106,7 +106,7 @@ fn words_of(described: &Reply) -> Vec<Word> {
     for pair in described.elements().as_chunks::<2>().0 {
         let sign: &[u8] = match pair[0].bytes() {
             Some(b"passwords") => b"#",
-            // `ACL LOAD` may have brought roles. Their names must not pass for rules.
+            // Roles come from the server's files. Their names must not pass for rules.
             Some(b"roles") => b"role=",
             _ => b"",
         };
