@@ -85,6 +85,25 @@ pub fn answered(status: &Status) -> Result<(), String> {
     }
 }
 
+/// A report for users who may lack the right to read keys. `key 'name'` and `key "name"` become `a key`. The names in
+/// reports are escaped, and a report may be cut inside one.
+pub fn without_keys(mut report: &str) -> String {
+    let mut text = String::new();
+    let first_name = |text: &str| ["key '", "key \""].into_iter().filter_map(|start| text.find(start)).min();
+    while let Some(at) = first_name(report) {
+        let (quote, name) = (report.as_bytes()[at + 4], &report[at + 5..]);
+        let mut is_escaped = false;
+        let length = name.bytes().position(|byte| {
+            let is_end = byte == quote && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            is_end
+        });
+        text.extend([&report[..at], "a key"]);
+        report = length.map_or("", |length| &name[length + 1..]);
+    }
+    text + report
+}
+
 /// Says that this node hears no leader, why, and where to find the next steps.
 pub fn no_leader(status: &Status) -> String {
     let report = status.gateway.as_ref().and_then(|gateway| gateway.last_report.as_ref());
@@ -124,6 +143,20 @@ pub fn leader(status: &Status) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_part_of_the_name_of_a_key_is_shown() {
+        for (report, shown) in [
+            (
+                r#"refuses key "a\"b\\" of database 0 (x); key 'it\'s' is long"#,
+                "refuses a key of database 0 (x); a key is long",
+            ),
+            ("because key 'cut in the midd", "because a key"),
+            ("no key is at fault", "no key is at fault"),
+        ] {
+            assert_eq!(without_keys(report), shown);
+        }
+    }
 
     #[test]
     fn each_problem_alone_makes_a_node_unready_and_leaves_it_live() {

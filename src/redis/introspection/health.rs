@@ -35,14 +35,18 @@ pub fn health_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
         "cluster" => {
             return match Overview::of(&status).health(&own_verdict(state, &status)) {
                 Ok(()) => ctx.reply_status("healthy"),
-                Err(reasons) => ctx.reply_error(&format!("UNHEALTHY {reasons}")),
+                Err(reasons) => ctx.reply_error(&format!("UNHEALTHY {}", health::without_keys(&reasons))),
             };
         }
         _ => return ctx.reply_error("ERR RAFT.HEALTH takes READY, LIVE, LEADER, CLUSTER, ALL or WITHOUT"),
     };
     match verdict {
         Ok(()) => ctx.reply_status(&question),
-        Err(reason) => ctx.reply_error(&format!("NOT{} {reason}", question.to_ascii_uppercase())),
+        Err(reason) => ctx.reply_error(&format!(
+            "NOT{} {}",
+            question.to_ascii_uppercase(),
+            health::without_keys(&reason)
+        )),
     }
 }
 
@@ -57,7 +61,7 @@ fn without(ctx: &Ctx, status: &Status, nodes: &[&Str]) -> Done {
         .map(|stopped| Overview::of(status).without(&stopped))
     {
         Ok(Ok(rest)) => ctx.reply_status(&format!("OK {rest}")),
-        Ok(Err(lack)) => ctx.reply_error(&format!("NOMAJORITY {lack}")),
+        Ok(Err(lack)) => ctx.reply_error(&format!("NOMAJORITY {}", health::without_keys(&lack))),
         Err(reason) => ctx.reply_error(&format!("ERR {reason}")),
     }
 }

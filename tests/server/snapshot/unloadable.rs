@@ -10,6 +10,8 @@ use super::{LIMIT, NEVER, PATIENCE, calm, compact, dumps, options, write_keys};
 const SPOIL_DUMP: &str = "TDIGEST.ADD spoilt 666001";
 const SPOIL_LOAD: &str = "TDIGEST.ADD spoilt 666002";
 const NAMED: &str = "key \"spoilt\" of database 0";
+/// Users who may not read the key can ask for `INFO` and the health.
+const UNNAMED: &str = "refuses a key of database 0";
 
 fn start() -> Cluster {
     let server_arguments = Some(format!("--loadmodule {} types", other_module().display()));
@@ -44,10 +46,10 @@ fn dump_that_does_not_load_replaces_nothing_and_is_reported_until_its_key_is_men
     let refused = cluster.connect(node).run("RAFT.DEBUG COMPACT");
     assert!(refused.is_error("") && refused.text().contains(NAMED), "{refused}");
     assert!(dumps(&cluster.log_directory(node)) == kept && base(&cluster, node) <= covered);
-    assert!(cluster.field(node, "raft_unloadable_dump").contains(NAMED));
-    await_health(&cluster, leader, NAMED);
-    let status = cluster.connect(leader).run("RAFT.STATUS").to_string();
-    assert!(status.contains("unloadable-dump.md"), "{status}");
+    assert!(cluster.field(node, "raft_unloadable_dump").contains(UNNAMED));
+    await_health(&cluster, leader, UNNAMED);
+    let status = cluster.connect(leader).run("RAFT.STATUS").text();
+    assert!(status.contains("unloadable-dump.md") && status.contains("\"spoilt\""), "{status}");
 
     cluster.connect(leader).run("DEL spoilt");
     await_health(&cluster, leader, "healthy");

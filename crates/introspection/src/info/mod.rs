@@ -2,6 +2,7 @@
 
 pub mod metrics;
 
+use crate::health::without_keys;
 use crate::status::Overview;
 use crate::status::latency::diagnosis::{self, Impact};
 use redisraft_frontend::slots::check::Checker;
@@ -278,10 +279,13 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
     }
     fields.add_flag("secret_rotating", status.is_rotating_secret);
     fields.add("duplicate_id", &status.duplicate);
-    fields.add("trouble", &status.trouble);
+    fields.add("trouble", without_keys(&status.trouble));
     for (position, member) in status.members.iter().enumerate() {
         if !member.trouble.is_empty() {
-            fields.add(format!("node{position}_trouble"), format!("node {} {}", member.id, member.trouble));
+            fields.add(
+                format!("node{position}_trouble"),
+                format!("node {} {}", member.id, without_keys(&member.trouble)),
+            );
         }
     }
 }
@@ -349,7 +353,7 @@ fn add_snapshot(fields: &mut Fields, status: &Status) {
     fields.add_flag("snapshot_in_progress", snapshot.in_progress);
     fields.add("snapshot_wanted_secs", snapshot.wanted_secs);
     let own = status.member(status.node_id);
-    fields.add("unloadable_dump", own.map_or("", |own| &own.reported.unloadable));
+    fields.add("unloadable_dump", without_keys(own.map_or("", |own| &own.reported.unloadable)));
 }
 
 fn add_backups(fields: &mut Fields, status: &Status) {
