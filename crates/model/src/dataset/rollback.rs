@@ -18,8 +18,11 @@ pub struct Key {
 
 impl fmt::Display for Key {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = self.name[..self.name.len().min(SHOWN_BYTES)].escape_ascii();
-        write!(formatter, "key '{shown}' of database {}", self.database)
+        let shown = self.name[..self.name.len().min(SHOWN_BYTES)].escape_ascii().to_string();
+        // The status breaks its lines at blanks, and joins several into one.
+        let (shown, rest) =
+            (shown.replace(' ', "\\x20"), if self.name.len() > SHOWN_BYTES { ".." } else { "" });
+        write!(formatter, "key '{shown}'{rest} of database {}", self.database)
     }
 }
 
