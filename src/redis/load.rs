@@ -325,7 +325,7 @@ fn start(
     forks::install(bridge.clone());
     crash::install();
     if setup.settings.persist {
-        crash_note::write_into(&setup.log_directory);
+        crash_note::install(&setup.log_directory, bridge.clone());
     }
     module_settings::set_on_change(event_loop::on_settings);
     server_settings::take_at_load(ctx);

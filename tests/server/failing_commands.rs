@@ -168,6 +168,33 @@ fn a_write_that_crashes_followers_is_not_executed_again() {
     site.assert_everywhere("MGET k other", "ab 1");
 }
 
+/// A leader that stepped down under load would reload its dataset, and crash at the write itself.
+#[test]
+fn a_leader_stays_in_office_until_the_followers_that_its_write_has_crashed_are_back() {
+    let _serial = serial(seconds(240));
+    let mut cluster =
+        Cluster::start_with(&Options { server_arguments: Some(with_defects()), ..Options::default() });
+    let leader = cluster.serving_leader();
+    let term = cluster.number(leader, "raft_current_term");
+    let followers = (0..3).filter(|node| *node != leader);
+    run_all(&mut cluster.connect(leader), "OTHER.BREAK k kept CRASH");
+    followers.clone().for_each(|node| _ = cluster.server(node).wait_exit());
+    let mut writer = cluster.connect(leader);
+    writer.send(&["SET", "later", "1"]).expect("sent");
+    let has_stepped_down = || cluster.field(leader, "raft_role") != "leader";
+    assert!(!cluster::holds_within(seconds(3), has_stepped_down));
+    assert!(cluster.connect(leader).run("RAFT.HEALTH CLUSTER").is_error("UNHEALTHY"));
+    followers.for_each(|node| cluster.restart(node));
+    assert!(writer.receive().expect("a reply").is_ok());
+    cluster.wait_converged();
+    assert_eq!(
+        (cluster.number(leader, "raft_current_term"), cluster.number(leader, "raft_open_losses")),
+        (term, 0)
+    );
+    cluster.transfer_from(leader);
+    assert_eq!(cluster.client().run("GET k").text(), "kept");
+}
+
 #[test]
 fn a_cluster_serves_after_a_loss_and_is_unhealthy_until_that_is_acknowledged() {
     let _serial = serial(seconds(240));

@@ -16,6 +16,8 @@ pub(super) struct AnnouncedPauses {
     /// The end of each peer's latest announced pause.
     peers: BTreeMap<NodeId, u64>,
     own_us: Range<u64>,
+    /// Until when a leader waits for each peer that has ended: see [`Raft::await_restart`].
+    restarts: BTreeMap<NodeId, u64>,
     /// Lets one follower go first when the leader's announced pause ends for all of them at once.
     jitter_us: u64,
 }
@@ -26,6 +28,10 @@ impl AnnouncedPauses {
         let heard_us = heard_us.max(self.peers.get(&peer).copied().unwrap_or(0));
         let Range { start, end } = self.own_us;
         heard_us.max(end.min(heard_us + (end - start)))
+    }
+
+    pub fn awaited_until_us(&self, peer: NodeId) -> u64 {
+        self.restarts.get(&peer).copied().unwrap_or(0)
     }
 
     pub fn forget(&mut self, peer: NodeId) {
@@ -74,6 +80,17 @@ impl Raft {
             return;
         }
         self.announce_pause(now_us, node, 0);
+        if let State::Leader(leader) = &mut self.state {
+            leader.check_quorum_by(now_us + self.core.settings.election_timeout_us);
+        }
+    }
+
+    /// A leader does not resign for the silence of `node` during `length_us`, or a minute if that is less. Unlike a pause,
+    /// this changes nothing else. A length of 0 ends the wait.
+    pub fn await_restart(&mut self, now_us: u64, node: NodeId, length_us: u64) {
+        let restarts = &mut self.core.announced_pauses.restarts;
+        restarts.retain(|id, until_us| *id != node && *until_us > now_us);
+        restarts.extend((length_us > 0).then(|| (node, now_us + length_us.min(MAX_PAUSE_US))));
         if let State::Leader(leader) = &mut self.state {
             leader.check_quorum_by(now_us + self.core.settings.election_timeout_us);
         }

@@ -238,7 +238,9 @@ impl Raft {
             return;
         }
         let heard_us = leader.agreed_by_id(core, core.now_us, |id, peer| {
-            core.announced_pauses.silent_since_us(id, peer.heard_us)
+            core.announced_pauses
+                .silent_since_us(id, peer.heard_us)
+                .max(core.announced_pauses.awaited_until_us(id))
         });
         leader.quorum_deadline_us = heard_us.saturating_add(core.settings.election_timeout_us);
         if core.now_us >= leader.quorum_deadline_us {

@@ -288,7 +288,7 @@ impl Node {
             Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
             Ok(Frame::Fork(frame)) => self.on_fork_frame(world, from, frame),
             Ok(Frame::Rollback(frame)) => self.server.on_rollback_frame(from, frame),
-            Ok(Frame::Failure(frame)) => self.server.failures.on_frame(from, frame),
+            Ok(Frame::Failure(frame)) => self.on_failure_frame(world, from, frame),
             Err(error) => {
                 log::warn!("dropped a message of node {from}: {error}");
                 self.reports.bad_frames += 1;

@@ -73,6 +73,8 @@ impl Simulation {
             "J6: {span:?} again"
         );
         process.world.notes.extend(span.map(Note::Crash));
+        process.node.iter().for_each(|node| node.announce_crash(&mut process.world));
+        self.send_frames(host);
         self.crash_as(host, Crash::Process);
     }
 

@@ -701,7 +701,7 @@ impl Simulation {
         self.plan_turns(host);
     }
 
-    fn send_frames(&mut self, host: Host) {
+    pub fn send_frames(&mut self, host: Host) {
         let now_us = self.now_us();
         let Some(process) = &mut self.machines[host].process else { return };
         let Some(id) = process.node.as_ref().map(|node| node.id()) else { return };

@@ -449,6 +449,8 @@ pub struct Bridge {
     released_epoch: AtomicU64,
     /// See [`Bridge::take_has_released`].
     has_released: AtomicBool,
+    /// See [`Bridge::begin_crash`].
+    crash_is_untold: AtomicBool,
     pub touched: Touched,
     pub module_keys: Mutex<Arc<ModuleKeys>>,
     /// Set once this server is in a group.
@@ -507,6 +509,7 @@ impl Bridge {
             awaited: AtomicU64::new(0),
             released_epoch: AtomicU64::new(0),
             has_released: AtomicBool::new(false),
+            crash_is_untold: AtomicBool::new(false),
             touched: Touched::default(),
             module_keys: Mutex::default(),
             suspect_backups: backups::SuspectFiles::default(),
@@ -553,6 +556,21 @@ impl Bridge {
     pub fn want_reads(&self, through: u64) {
         self.reads_wanted.store(through, Ordering::SeqCst);
         self.wake_raft();
+    }
+
+    /// Has the raft thread tell the leader that the server is crashing at a command of the log. A signal handler may call
+    /// this, and [`Bridge::is_crash_untold`].
+    pub fn begin_crash(&self) {
+        self.crash_is_untold.store(true, Ordering::SeqCst);
+        (self.wake_raft)();
+    }
+
+    pub fn is_crash_untold(&self) -> bool {
+        self.crash_is_untold.load(Ordering::SeqCst)
+    }
+
+    pub fn crash_was_told(&self) {
+        self.crash_is_untold.store(false, Ordering::SeqCst);
     }
 
     fn wake_raft(&self) {

@@ -19,6 +19,8 @@ pub enum FailureFrame {
     Snapshot { through: Index },
     /// The leader does not log those states. The reason continues a sentence after "because".
     Refused { reason: String },
+    /// The sender's server is crashing at a command of the log.
+    Crashes,
     /// Asks the leader to record that the failures of these commands are mended.
     Mended { commands: String },
 }
@@ -35,6 +37,7 @@ pub(super) fn encode(frame: &FailureFrame) -> Encoded {
             (Kind::Snapshot, "")
         }
         FailureFrame::Refused { reason } => (Kind::Refused, reason.as_str()),
+        FailureFrame::Crashes => (Kind::Crashes, ""),
         FailureFrame::Mended { commands } => (Kind::Mended, commands.as_str()),
     };
     with_checksum(kind as u8, text, payload)
@@ -49,6 +52,7 @@ pub(super) fn decode(kind: u8, header: &[u8], payload: &[u8]) -> Result<FailureF
         Kind::Keys => FailureFrame::Keys { keys: list(&mut fields, key)? },
         Kind::Snapshot => FailureFrame::Snapshot { through: fields.u64()? },
         Kind::Refused => FailureFrame::Refused { reason: text },
+        Kind::Crashes => FailureFrame::Crashes,
         Kind::Mended => FailureFrame::Mended { commands: text },
     };
     fields.end()?;
@@ -64,6 +68,7 @@ mod tests {
         for frame in [
             FailureFrame::Keys { keys: vec![Key { database: 3, name: "a".into() }] },
             FailureFrame::Snapshot { through: 900 },
+            FailureFrame::Crashes,
             FailureFrame::Refused { reason: "it is long".into() },
             FailureFrame::Mended { commands: "rename set".into() },
         ] {

@@ -123,6 +123,7 @@ kinds! {
         Snapshot = 137 since 5,
         Refused = 138 since 5,
         Mended = 139 since 5,
+        Crashes = 140 since 5,
     }
     Sharing {
         Ask = 160 since 3,

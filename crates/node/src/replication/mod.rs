@@ -44,7 +44,7 @@ mod rollback;
 pub(crate) mod translator;
 mod witness;
 
-use crate::frames::{Frame, RollbackFrame, kinds};
+use crate::frames::{FailureFrame, Frame, RollbackFrame, kinds};
 use crate::{Fatal, Node, World};
 pub(crate) use batches::Held;
 use bytes::Bytes;
@@ -221,6 +221,8 @@ impl Node {
     }
 }
 
+/// How long a server may take to write its crash report, and to be started again.
+const RESTART_US: u64 = 60_000_000;
 /// No client waits for the answer to this request.
 const NOBODY: RequestId = RequestId::MAX;
 
@@ -239,6 +241,28 @@ impl Node {
                 self.carry_out_for_failures(world, effects)
             }
         }
+    }
+
+    /// The last words of a node whose server is crashing at a command of the log (J6).
+    pub fn announce_crash<W: World>(&self, world: &mut W) {
+        if let Some(leader) = self.raft.leader().filter(|leader| *leader != self.id) {
+            world.send(leader, Frame::Failure(FailureFrame::Crashes));
+        }
+    }
+
+    pub(crate) fn on_failure_frame<W: World>(&mut self, world: &W, from: NodeId, frame: FailureFrame) {
+        match frame {
+            FailureFrame::Crashes if self.raft.role() == Role::Leader => {
+                log::warn!(
+                    "node {from} has crashed at a command of the log: this node goes on leading until it is back"
+                );
+                self.raft.await_restart(world.now_us(), from, RESTART_US)
+            }
+            // This is what its next process asks for.
+            FailureFrame::Snapshot { .. } => self.raft.await_restart(world.now_us(), from, 0),
+            _ => {}
+        }
+        self.server.failures.on_frame(from, frame)
     }
 
     /// `RAFT.CLUSTER ACKNOWLEDGE`.

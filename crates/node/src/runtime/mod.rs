@@ -195,6 +195,11 @@ impl Runtime {
                 std::thread::sleep(Duration::from_millis(10)); // avoids a busy loop when out of memory or descriptors
             }
             let _work = AtWork::begin();
+            if self.world.bridge.is_crash_untold() {
+                self.node.iter().for_each(|node| node.announce_crash(&mut self.world));
+                self.world.flush();
+                self.world.bridge.crash_was_told();
+            }
             for event in events.drain(..) {
                 self.on_event(event)?;
             }

@@ -25,6 +25,8 @@ use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 /// longer, the process cannot exit either.
 const TIMEOUT_MS: u32 = 5_000;
 const GRACE_MS: u32 = 2;
+/// How long the raft thread of a follower may take to tell its leader of a crash at a command of the log.
+const TELL_MS: u32 = 500;
 /// How long to wait for the stop signal to reach every thread.
 const STOP_MS: u32 = 200;
 /// The prefix of the names of all node threads.
@@ -128,11 +130,18 @@ unsafe extern "C" fn on_crash(signal: c_int, info: *mut libc::siginfo_t, context
 /// signal handler on the thread that crashed. In a forked child it only starts the deadline.
 pub(in crate::redis::sys) fn stop_node() {
     crash_deadline::start();
-    if std::process::id() != PROCESS.load(Ordering::SeqCst) || !halt::begin_crash() {
+    if std::process::id() != PROCESS.load(Ordering::SeqCst) {
         return;
     }
-    if nix::unistd::gettid() == nix::unistd::getpid() {
+    let is_main = nix::unistd::gettid() == nix::unistd::getpid();
+    if is_main && !halt::crashes() {
         crash_note::write();
+        wait(TELL_MS, || !crash_note::is_untold());
+    }
+    if !halt::begin_crash() {
+        return;
+    }
+    if is_main {
         poison::name_running();
     }
     end_links();

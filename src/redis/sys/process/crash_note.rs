@@ -1,21 +1,24 @@
 //! Notes at which command of the log the server has crashed, so that its next start leaves that one out (J6 in
-//! `node/replication/failures/`).
+//! `node/replication/failures/`), and has the leader told of that crash.
 
+use redisraft_model::bridge::Bridge;
 use redisraft_model::dataset::failures::{NOTES_FILE, Note, Span};
 use std::ffi::CString;
 use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 static PATH: OnceLock<CString> = OnceLock::new();
+static BRIDGE: OnceLock<Arc<Bridge>> = OnceLock::new();
 /// The span that the main thread is executing. Its index is 0 if there is none.
 static INDEX: AtomicU64 = AtomicU64::new(0);
 static FIRST: AtomicU32 = AtomicU32::new(0);
 static LAST: AtomicU32 = AtomicU32::new(0);
 
-pub fn write_into(log_directory: &Path) {
+pub fn install(log_directory: &Path, bridge: Arc<Bridge>) {
+    BRIDGE.get_or_init(|| bridge);
     let path = log_directory.join(NOTES_FILE).into_os_string().into_vec();
     PATH.get_or_init(|| CString::new(path).expect("a path has no zero byte"));
 }
@@ -27,6 +30,11 @@ pub fn set_running(span: Option<Span>) {
     INDEX.store(index, Relaxed);
     FIRST.store(first, Relaxed);
     LAST.store(last, Relaxed);
+}
+
+/// Whether the raft thread has yet to tell the leader.
+pub(super) fn is_untold() -> bool {
+    BRIDGE.get().is_some_and(|bridge| bridge.is_crash_untold())
 }
 
 /// Appends the note, if a span is running. This is called in a signal handler on the main thread. If it fails, the
@@ -44,4 +52,5 @@ pub(super) fn write() {
         libc::write(file, line.get_ref().as_ptr().cast(), line.position() as usize);
         libc::close(file);
     }
+    BRIDGE.get().expect("it is set with the path").begin_crash();
 }

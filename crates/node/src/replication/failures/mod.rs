@@ -25,7 +25,8 @@
 //!   counts once that is committed. Every other node then loads its snapshot. The loss is reported until an operator
 //!   acknowledges it. A server that lacks a command or a database declares no loss, because the log is sound: the right
 //!   module or setting gives all data back. Only `raft.skip-failing-commands` overrides that.
-//! * J6 A server that has crashed at a span is not given that span again.
+//! * J6 A server that has crashed at a span is not given that span again. It tells its leader before it ends, and the
+//!   leader does not resign for its silence for a minute. One that stepped down could have to reload, and so lose the only truth.
 
 pub mod answering;
 mod doubt;
@@ -283,6 +284,7 @@ impl Failures {
         match frame {
             FailureFrame::Keys { keys } => self.answering.on_keys(from, keys),
             FailureFrame::Snapshot { through } => self.answering.on_renewal(from, through),
+            FailureFrame::Crashes => {} // this concerns the consensus core alone
             FailureFrame::Mended { commands } => self.answering.on_mended(commands),
             FailureFrame::Refused { reason } => {
                 if let Some(doubt) = self.load.doubt.as_mut().filter(|doubt| doubt.last_failed > 0) {
