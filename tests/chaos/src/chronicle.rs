@@ -28,6 +28,8 @@ pub enum Circumstance {
     /// `CLIENT PAUSE`, for a second at most.
     PauseBegins,
     Reload,
+    /// A write of another module, which may have changed any key.
+    ModuleWrites,
     BadDisk,
     PasswordChanges,
     ForwardingIsOff,

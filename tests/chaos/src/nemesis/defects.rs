@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Active, Nemesis, REPLY, TICK, Undo};
+use crate::chronicle::Circumstance;
 use crate::judges::defects::{BrokenWrite, Outcome};
 use crate::plan::Defect;
 use crate::violation::Result;
@@ -29,6 +30,7 @@ impl Nemesis<'_> {
         let Some(mut client) = self.fleet.roster.connect(self.fleet.port(leader), REPLY) else {
             return Ok(None);
         };
+        self.chronicle.note(Circumstance::ModuleWrites);
         // A write that is refused, or whose outcome is unknown, promises nothing.
         let is_answered =
             write.commands().iter().all(|words| client.call(words).is_ok_and(|it| !it.is_error("")));

@@ -98,6 +98,14 @@ fn only_a_snapshot_of_a_new_leader_excuses_a_needless_nil() {
 }
 
 #[test]
+fn a_write_of_another_module_excuses_a_needless_nil_only_at_a_new_leader() {
+    let (elected, written) = ((Leads(1), 17_000, 30_000), (Circumstance::ModuleWrites, 16_000, 16_020));
+    assert!(is_excused(Mishap::Nil, 5_000, &[elected, written]));
+    assert!(!is_excused(Mishap::Nil, 5_000, &[(Leads(1), 0, 30_000), written]));
+    assert!(!is_excused(Mishap::Nil, 5_000, &[elected, (Circumstance::ModuleWrites, 1_000, 1_020)]));
+}
+
+#[test]
 fn only_the_hand_over_of_a_former_release_excuses_a_redirected_exec() {
     let is_allowed = |spans: &[_]| is_excused(Mishap::Error("MOVED 0 127.0.0.1:1".into()), 100, spans);
     let (former, handed) = ((RunsFormerRelease(1), 0, 30_000), (HandedOver(1), 19_950, 20_000));

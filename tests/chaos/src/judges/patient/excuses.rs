@@ -173,6 +173,11 @@ impl Knowledge<'_> {
         self.is_soon_busy || self.spans(Circumstance::SlowScript).any(|span| span.from <= until)
     }
 
+    fn was_elected(&self, from: Instant, until: Instant) -> bool {
+        let is_within = |led: &Span| (from..until + SLACK).contains(&(led.from + SLACK));
+        self.chronicle.spans.iter().any(|span| matches!(span.what, Circumstance::Leads(_)) && is_within(span))
+    }
+
     /// Whether a node that was elected in this time has also made a snapshot in it.
     fn may_lack_entries(&self, from: Instant, until: Instant) -> bool {
         let is_within = |span: &Span| from <= span.until && span.from <= until;
@@ -258,6 +263,9 @@ impl Knowledge<'_> {
         let wait = match &incident.mishap {
             Mishap::Nil if self.may_lack_entries(from, until) => {
                 return Some("a new leader had purged its log");
+            }
+            Mishap::Nil if held(Circumstance::ModuleWrites) && self.was_elected(from, until) => {
+                return Some("a new leader could not rule out that another module had written the key");
             }
             Mishap::Nil if held(Circumstance::Resets) && self.may_not_check_watch(from, until) => {
                 return Some("the leader could not check a WATCH again after a reset");
