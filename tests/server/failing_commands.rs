@@ -151,6 +151,21 @@ fn a_write_whose_keys_are_unknown_is_mended_by_a_snapshot() {
     site.assert_everywhere("GET k", "seen");
 }
 
+/// Valkey 9.1 drops the key `XX` from the `HSETEX` that it replicates.
+#[test]
+fn a_failed_write_that_names_another_key_is_mended_by_a_comparison() {
+    let _serial = serial(seconds(240));
+    let mut cluster =
+        Cluster::start_with(&Options { server_arguments: Some(with_defects()), ..Options::default() });
+    cluster.calm();
+    let leader = cluster.serving_leader();
+    // The value is too long to be logged with the write.
+    run_all(&mut cluster.connect(leader), "SET word w; SETRANGE k 99999 x; OTHER.REPLICATE k kept INCR word");
+    cluster.wait_converged();
+    cluster.transfer_from(leader);
+    assert_eq!(cluster.client().run("GETRANGE k -4 -1").text(), "kept");
+}
+
 #[test]
 fn a_write_that_crashes_followers_is_not_executed_again() {
     let _serial = serial(seconds(240));

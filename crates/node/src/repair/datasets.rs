@@ -227,6 +227,12 @@ impl Comparisons {
         self.slices.follower.drop_from(from);
     }
 
+    /// Brings the next comparison forward, if the leader makes any by itself.
+    pub fn compare_by(&mut self, at_us: u64) {
+        self.next_us = self.next_us.map(|next_us| next_us.min(at_us));
+        self.slices.want_round(at_us);
+    }
+
     pub fn deadline_us(&self) -> u64 {
         let until_us = self.current.as_ref().and_then(|comparison| comparison.until_us);
         let ask_again_us = self.difference.as_ref().map(|difference| difference.ask_again_us);

@@ -223,6 +223,8 @@ impl Node {
 
 /// How long a server may take to write its crash report, and to be started again.
 const RESTART_US: u64 = 60_000_000;
+/// The time in which the other followers get the keys that one has got.
+const SETTLING_US: u64 = 200_000;
 /// No client waits for the answer to this request.
 const NOBODY: RequestId = RequestId::MAX;
 
@@ -396,6 +398,11 @@ impl Node {
                     if self.refused.take().is_some() {
                         self.server.failures.loss_refused();
                     }
+                }
+                Effect::Log(record @ Record::Mended { .. }) => {
+                    // A server may have garbled the command so that it names another key than the one that it wrote.
+                    self.repair.datasets.compare_by(world.now_us() + SETTLING_US);
+                    self.server.failures.queue(record)
                 }
                 Effect::Log(record) => self.server.failures.queue(record),
                 Effect::Note(note) => world.note(&note),

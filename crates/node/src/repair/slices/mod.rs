@@ -130,6 +130,10 @@ pub(super) struct Slices {
     interval_us: u64,
     /// When the running interval has begun.
     since_us: u64,
+    /// A round is to begin by this time, whatever the interval says.
+    wanted_us: Option<u64>,
+    /// The current round is one that was wanted so.
+    was_wanted: bool,
     leads: bool,
     /// No slice begins before this time.
     paused_until_us: u64,
@@ -182,8 +186,15 @@ impl Slices {
             (Some(Flight { at: Some(_), own: Some(_), .. }), _) => 0,
             (Some(_), _) => u64::MAX,
             (None, Some(_)) => self.paused_until_us,
-            (None, None) => self.paused_until_us.max(self.since_us + self.interval_us),
+            (None, None) => self
+                .paused_until_us
+                .max((self.since_us + self.interval_us).min(self.wanted_us.unwrap_or(u64::MAX))),
         }
+    }
+
+    /// Has a whole round begin by `at_us`, or after the current one, and gives both the largest share of the time.
+    pub fn want_round(&mut self, at_us: u64) {
+        self.wanted_us.get_or_insert(at_us);
     }
 
     /// Another leader has reached the end of its keys, so the next interval begins.
@@ -263,14 +274,14 @@ impl Slices {
         self.paused_until_us = view.now_us + WAIT_US;
         let Some(epoch) = view.epoch else { return };
         if view.members.len() == 1 {
-            (self.round, self.since_us) = (None, view.now_us);
+            (self.round, self.since_us, self.wanted_us) = (None, view.now_us, None);
             return effects.push(Effect::Compared { index: view.last, equal: 1, different: 0 });
         }
         if self.available(view).next().is_none() {
             return;
         }
         let round = self.round.get_or_insert_with(|| {
-            self.since_us = view.now_us;
+            (self.since_us, self.was_wanted) = (view.now_us, self.wanted_us.take().is_some());
             Round::new(self.seed.wrapping_add(self.status.rounds), view)
         });
         let ((purpose, order), attempt) = (round.next(view.now_us), attempt());
@@ -320,7 +331,8 @@ impl Slices {
         let share = (LEAST_SHARE * self.interval_us / HOUR_US).clamp(MOST_SHARE, LEAST_SHARE);
         let is_late = round.is_late(view.now_us, DAY_US.max(self.interval_us));
         let share = if is_late { share.min(LATE_SHARE) } else { share };
-        self.paused_until_us = began_us + pause_us * if round.hurries() { MOST_SHARE } else { share };
+        let hurries = round.hurries() || self.was_wanted || self.wanted_us.is_some();
+        self.paused_until_us = began_us + pause_us * if hurries { MOST_SHARE } else { share };
         let missed = &awaited | &declined;
         self.misses = if missed.is_empty() { 0 } else { (self.misses + 1) % TRIES };
         if self.misses == 0 {
