@@ -101,6 +101,31 @@ pub(super) unsafe fn append_to(client: *const c_void, reply: &[u8]) {
     (functions().append)(client, reply.as_ptr(), reply.len());
 }
 
+/// The first bytes of the array that begins in the first of these blocks, behind some bytes of headers.
+///
+/// # Safety
+/// These are consecutive blocks of a client's output, and `'a` ends before the server uses them.
+unsafe fn first_bytes<'a>(blocks: &[*mut u8]) -> Vec<&'a mut u8> {
+    /// Enough for the headers of any server, and for the start of a reply.
+    const SHOWN: usize = 96;
+    /// `size` and `used`.
+    const COUNTS: usize = size_of::<[usize; 2]>();
+    let Some(&first) = blocks.first() else { return Vec::new() };
+    let (header, used) = (functions().header, |block: *mut u8| block.cast::<[usize; 2]>().read()[1]);
+    let bytes = |block: *mut u8, at: usize, length: usize| {
+        std::slice::from_raw_parts_mut(block.add(at), length.min(SHOWN))
+    };
+    // Where the bytes of a block begin, unless they have headers of their own.
+    let offset = (COUNTS..=header).find(|at| used(first) >= 4 && bytes(first, *at, 4) == b"*2\r\n");
+    match offset {
+        // Redis 8.12 reserves a place for the cursor of `ZSCAN`, which then goes on in the next block.
+        Some(offset) => {
+            blocks.iter().flat_map(|block| bytes(*block, offset, used(*block))).take(SHOWN).collect()
+        }
+        None => bytes(first, COUNTS, header + used(first) - COUNTS).iter_mut().collect(),
+    }
+}
+
 /// Runs a `command`, and replaces the start of its reply by bytes that are at least as many. `edit` gets the first bytes of
 /// the reply behind some bytes of headers, and returns the place of the old start and the new one.
 ///
@@ -114,23 +139,18 @@ pub(super) unsafe fn with_longer_start(
     command: impl FnOnce(),
     edit: impl FnOnce(&[u8]) -> Option<(Range<usize>, Vec<u8>)>,
 ) {
-    /// Enough for the headers of any server, and for the start.
-    const SHOWN: usize = 128;
     let node = (functions().reserve)(client);
     command();
     // A client may take no replies, or no more of them.
-    let block = node.as_ref().and_then(|node| node.next.as_ref()).map_or(null_mut(), |next| next.block);
+    let nodes = std::iter::successors(node.as_ref(), |node| node.next.as_ref()).skip(1);
+    let blocks = nodes.map(|node| node.block.cast::<u8>()).take_while(|block| !block.is_null());
+    let mut places = first_bytes(&Vec::from_iter(blocks.take(3)));
     let mut first = Vec::new();
-    if !block.is_null() {
-        let ([_, used], skipped) = (block.cast::<[usize; 2]>().read(), size_of::<[usize; 2]>());
-        let length = (functions().header + used - skipped).min(SHOWN);
-        let bytes = std::slice::from_raw_parts_mut(block.cast::<u8>().add(skipped), length);
-        if let Some((old, new)) = edit(bytes) {
-            let excess = new.len().checked_sub(old.len()).expect("the new start is not shorter");
-            bytes[old].copy_from_slice(&new[excess..]);
-            first = new;
-            first.truncate(excess);
-        }
+    if let Some((old, new)) = edit(&Vec::from_iter(places.iter().map(|byte| **byte))) {
+        let excess = new.len().checked_sub(old.len()).expect("the new start is not shorter");
+        places[old].iter_mut().zip(&new[excess..]).for_each(|(place, byte)| **place = *byte);
+        first = new;
+        first.truncate(excess);
     }
     (functions().fill)(client, node, first.as_ptr(), first.len());
 }
