@@ -3,7 +3,7 @@
 //!
 //! The command is tried at once; called by a module, it never blocks. If it finds no data, the client is blocked on the
 //! command's keys, and the command is retried whenever one becomes ready. The reply is held like any other. A command
-//! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically.
+//! that can succeed by the passing of time (`XREADGROUP .. CLAIM`) is also retried periodically, as is one that is newer than the module.
 
 use crate::redis::clients::{Serving, calls, forwarding, redirect, tracking, wait, workers};
 use crate::redis::sys::api::blocked::{self, WaitsForKeys};
@@ -41,18 +41,20 @@ struct Attempt {
     first_try: Option<(Duration, u64)>,
 }
 
-/// The streams that an `XREADGROUP` waits for. Empty for other commands, which keep waiting if their keys are deleted.
-struct Streams {
+/// The keys that are looked at periodically for a client. There are none if the server signals all that can end its wait.
+struct Polled {
     database: i32,
     keys: Vec<OwnedStr>,
-    /// The command can succeed by the passing of time, without a write.
+    /// They are the streams of an `XREADGROUP`. Other commands keep waiting if their keys are deleted.
+    are_streams: bool,
+    /// The command can succeed without a signal.
     by_time: bool,
 }
 
 /// A client that waits.
 struct Waiting {
     number: u64,
-    streams: Streams,
+    polled: Polled,
     span: Span,
     /// The client has its reply, and the server will unblock it at the end of the turn.
     served: bool,
@@ -103,8 +105,8 @@ impl Blocking {
         }
     }
 
-    fn watches_streams(&self) -> bool {
-        self.clients.borrow().values().any(|waiting| !waiting.streams.keys.is_empty())
+    fn polls_keys(&self) -> bool {
+        self.clients.borrow().values().any(|waiting| !waiting.polled.keys.is_empty())
     }
 
     pub fn was_served(&self, client: u64) -> bool {
@@ -114,9 +116,10 @@ impl Blocking {
     fn without_stream(&self, ctx: &Ctx) -> Vec<u64> {
         let clients = self.clients.borrow();
         let is_gone = |waiting: &Waiting| {
-            let mut keys = waiting.streams.keys.iter();
+            let mut keys = waiting.polled.keys.iter();
             !waiting.served
-                && keys.any(|key| ctx.kind_of(waiting.streams.database, key) != Some(KeyType::Stream))
+                && waiting.polled.are_streams
+                && keys.any(|key| ctx.kind_of(waiting.polled.database, key) != Some(KeyType::Stream))
         };
         clients.iter().filter(|(_, waiting)| is_gone(waiting)).map(|(client, _)| *client).collect()
     }
@@ -124,9 +127,9 @@ impl Blocking {
     /// Signals the keys of time-dependent commands as ready, so that these are retried at the end of the turn.
     fn try_by_time(&self, ctx: &Ctx) {
         let clients = self.clients.borrow();
-        for waiting in clients.values().filter(|waiting| waiting.streams.by_time && !waiting.served) {
-            for key in &waiting.streams.keys {
-                ctx.signal_ready(waiting.streams.database, key);
+        for waiting in clients.values().filter(|waiting| waiting.polled.by_time && !waiting.served) {
+            for key in &waiting.polled.keys {
+                ctx.signal_ready(waiting.polled.database, key);
             }
         }
     }
@@ -161,7 +164,7 @@ fn look_now(ctx: &Ctx, state: &'static Serving) {
         }
         state.blocking.try_by_time(ctx);
     }
-    if state.blocking.watches_streams() || !state.blocking.postponed.borrow().is_empty() {
+    if state.blocking.polls_keys() || !state.blocking.postponed.borrow().is_empty() {
         state.blocking.look_later(ctx, state);
     }
 }
@@ -237,11 +240,14 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64, ha
     let keys = ctx.keys(texts);
     let client = ctx.client_id();
     let reads_for_group = texts[0].bytes().eq_ignore_ascii_case(b"xreadgroup");
-    let watched = if reads_for_group { &keys[..] } else { &[] };
-    let streams = Streams {
+    // A module is told only that a list has been created, and `BLMOVEM .. EXACTLY` waits for one to grow.
+    let is_new = !timeouts::is_known(texts[0].bytes());
+    let watched = if reads_for_group || is_new { &keys[..] } else { &[] };
+    let polled = Polled {
         database: ctx.selected_database(),
         keys: watched.iter().map(|key| OwnedStr::new(key.bytes())).collect(),
-        by_time: reads_for_group && state.table.borrow().is_served_by_time(&bytes_of(texts)),
+        are_streams: reads_for_group,
+        by_time: is_new || reads_for_group && state.table.borrow().is_served_by_time(&bytes_of(texts)),
     };
     let number = state.blocking.last.get() + 1;
     state.blocking.last.set(number);
@@ -255,11 +261,11 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64, ha
         try_now(ctx, state, texts, OnNothing::Answer);
         return Done;
     }
-    state.blocking.clients.borrow_mut().insert(client, Waiting { number, streams, span, served: false });
+    state.blocking.clients.borrow_mut().insert(client, Waiting { number, polled, span, served: false });
     // With the note, a forwarding node can end an `XREAD` at its deadline even if this leader crashes.
     let words = if has_new_ids || timeout_ms > 0 { bytes_of(texts) } else { Vec::new() };
     state.forwarding.nodes.park(&mut forwarding::host(state), client, stream_ids(&words));
-    if reads_for_group {
+    if reads_for_group || is_new {
         state.blocking.look_later(ctx, state);
     }
     Done

@@ -47,6 +47,11 @@ fn row(name: &[u8]) -> Option<(Locate, Unit)> {
     found.map(|(_, locate, unit)| (*locate, *unit))
 }
 
+/// Whether it is known what a blocking command waits for.
+pub fn is_known(name: &[u8]) -> bool {
+    row(name).is_some()
+}
+
 /// The position of the timeout in an entry of `COMMAND DOCS`, if only single words come before it.
 pub fn documented(docs: &Reply) -> Option<(usize, Unit)> {
     let arguments = docs.field("arguments")?.elements();
