@@ -20,6 +20,7 @@ use crate::redis::sys::api::{Ctx, Str, info, logger};
 use crate::redis::sys::callbacks::{self, events};
 use crate::redis::sys::internals::{self, client_flags, idle_time, marks, symbols};
 use crate::redis::sys::output;
+use crate::redis::sys::probes;
 use crate::redis::sys::process::{self, child, crash, crash_note, forks, signals};
 use crate::redis::{commands, event_loop};
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -75,7 +76,10 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     symbols::find()?;
     client_flags::find()?;
     if let Err(reason) = idle_time::find() {
-        log::warn!("keep timeout at 0, or it may close clients that wait for a forwarded command: {reason}");
+        probes::degrade(
+            "idle_time",
+            format!("keep timeout at 0, or it may close clients that wait for a forwarded command: {reason}"),
+        );
     }
     internals::scans::find()?;
     server_settings::check(ctx)?;

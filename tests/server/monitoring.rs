@@ -142,6 +142,7 @@ fn the_exporter_shows_every_number_of_every_node() {
                 "raft_git_sha1" | "raft_dbid" | "raft_snapshot_filename" | "raft_digest_last_difference" => {
                     continue;
                 }
+                "raft_server_degraded" | "raft_server_refused_commands" => continue,
                 _ if value.starts_with("id=") => parts.map(|(part, _)| format!("{name}_{part}")).collect(),
                 _ => vec![name],
             };

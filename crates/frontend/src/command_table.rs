@@ -211,6 +211,7 @@ pub struct CommandTable {
     set_options: Vec<Box<[u8]>>,
     /// The blocking commands whose timeout has a fixed position.
     timeouts: Vec<(String, (usize, Unit))>,
+    refused: Vec<String>,
 }
 
 /// The stream options that every supported server has.
@@ -234,7 +235,8 @@ impl CommandTable {
         }
         let stream_options =
             STREAM_OPTIONS.map(|(name, words)| (name.as_bytes().into(), words)).into_iter().collect();
-        Ok(CommandTable { entries, stream_options, set_options: Vec::new(), timeouts: Vec::new() })
+        let refused = refused_among(&entries);
+        Ok(CommandTable { entries, stream_options, set_options: Vec::new(), timeouts: Vec::new(), refused })
     }
 
     /// Adds the options listed in the reply of `COMMAND DOCS` for `SET` and the [`Self::blocking_names`].
@@ -252,6 +254,11 @@ impl CommandTable {
         let with_timeout =
             |name: String| timeouts::documented(docs.field(&name)?).map(|timeout| (name, timeout));
         self.timeouts = self.blocking_names().into_iter().filter_map(with_timeout).collect();
+    }
+
+    /// The commands of the class [`Class::Refused`], sorted. A container stands for its subcommands if all are refused.
+    pub fn refused_names(&self) -> &[String] {
+        &self.refused
     }
 
     pub fn blocking_names(&self) -> Vec<String> {
@@ -393,6 +400,22 @@ impl CommandTable {
         names.sort();
         names
     }
+}
+
+fn refused_among(entries: &Names) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, entry) in entries.iter() {
+        let (name, inner) = (String::from_utf8_lossy(name), entry.subcommands.as_ref().map(refused_among));
+        match inner {
+            Some(inner) if entry.subcommands.iter().any(|all| all.iter().count() > inner.len()) => {
+                names.extend(inner.iter().map(|last_word| format!("{name}|{last_word}")))
+            }
+            Some(_) => names.push(name.into_owned()),
+            None => names.extend((entry.known.class == Class::Refused).then(|| name.into_owned())),
+        }
+    }
+    names.sort();
+    names
 }
 
 /// The commands that `rename-command` has moved: `names` whose place in the reply of `COMMAND INFO <names ..>` is nil.
@@ -758,6 +781,7 @@ mod tests {
         ] {
             lines.split(';').for_each(|line| assert_eq!(classify(&table, line), class, "{line}"));
         }
+        assert_eq!(table.refused_names(), ["acl|newer", "bless", "newer"]);
         assert!(reviewed::error(&[b"BLESS", b"Set", b"k"]).contains("blessing"));
         assert!(reviewed::error(&[b"newer"]).contains("newer than the module"));
     }

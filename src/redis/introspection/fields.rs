@@ -3,6 +3,7 @@
 use crate::redis::config::certificates;
 use crate::redis::introspection::{Views, current_status, health};
 use crate::redis::sys::output;
+use crate::redis::sys::probes;
 use redisraft_introspection::info::{self, Build, Field};
 use redisraft_introspection::status::Overview;
 use redisraft_machine::disks;
@@ -34,6 +35,7 @@ pub fn all(views: &Views) -> Vec<Field> {
         ..state.gate.stats()
     };
     let mut fields = info::fields(&build(), &status, &gate);
+    fields.extend(info::of_server(&probes::degraded_features(), state.table.borrow().refused_names()));
     if let Some(gateway) = &status.gateway {
         let mut lacks = state.description.shortcomings();
         lacks.extend(views.admin.sharing.refuses_any_user().then_some("users"));
@@ -42,7 +44,7 @@ pub fn all(views: &Views) -> Vec<Field> {
     fields.extend(info::of_process(
         health::ready(views.admin, &status).is_ok(),
         Overview::of(&status).may_fail(),
-        (state.bridge.self_test(), state.gate.is_checked),
+        (state.bridge.self_test(), state.gate.is_checked && probes::degraded_features().is_empty()),
         disks::space(),
         &views.replicas,
     ));

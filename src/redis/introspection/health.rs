@@ -4,6 +4,7 @@ use crate::redis::admin::Admin;
 use crate::redis::config::module_settings;
 use crate::redis::introspection::{Views, all_groups};
 use crate::redis::sys::api::{self, Ctx, Done, Str};
+use crate::redis::sys::probes;
 use redisraft_groups::status::Question;
 use redisraft_introspection::health;
 use redisraft_introspection::status::advice::{self, Advice};
@@ -117,6 +118,7 @@ pub fn ready(state: &Admin, status: &Status) -> Result<(), String> {
 
 /// Logs a change of the failure tolerance, and the cause of an outage. Called from the server's cron.
 pub fn watch_cluster(views: &Views) {
+    views.admin.serving.bridge.findings.set_degradation(probes::losses());
     let status = views.admin.serving.bridge.status();
     if let Some((level, line)) = views.failure_tolerance.borrow_mut().look(&status, clock::now_us()) {
         log::log!(level, "{line}");

@@ -6,6 +6,7 @@
 //! | `callbacks/` | the ways by which the server enters the module |
 //! | `internals/` | functions and layouts outside that API, which its `mod.rs` lists |
 //! | `output/` | puts the gate before the server's sockets |
+//! | `probes.rs` | what the module does without in this server |
 //! | `process/` | signals, forks and descriptors |
 //!
 //! The types do not check these rules of the server:
@@ -24,4 +25,5 @@ pub mod api;
 pub mod callbacks;
 pub mod internals;
 pub mod output;
+pub mod probes;
 pub mod process;

@@ -128,6 +128,14 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.0
 }
 
+/// The features that the module does without in this server, and the server's commands that it refuses for everybody.
+pub fn of_server(degraded: &[&str], refused: &[String]) -> Vec<Field> {
+    let mut fields = Fields::default();
+    fields.add("server_degraded", degraded.join(","));
+    fields.add("server_refused_commands", refused.join(","));
+    fields.0
+}
+
 /// The fields of a gateway, from those of [`fields`]. `ready` is its verdict on itself.
 pub fn of_gateway(
     mut all: Vec<Field>,
@@ -137,7 +145,10 @@ pub fn of_gateway(
 ) -> Vec<Field> {
     const KEPT: [&str; 7] =
         ["version", "git_sha1", "dbid", "leader_id", "current_term", "leader_changes", "config_shared"];
-    all.retain(|field| KEPT.contains(&field.name.as_str()) || field.name.starts_with("proxy_"));
+    const OF_SERVER: [&str; 2] = ["server_degraded", "server_refused_commands"];
+    all.retain(|Field { name, .. }| {
+        KEPT.iter().chain(&OF_SERVER).any(|it| it == name) || name.starts_with("proxy_")
+    });
     let mut fields = Fields(all);
     fields.add("role", "gateway");
     fields.add("gateway_member", &gateway.member);

@@ -43,6 +43,7 @@ impl Overview<'_> {
                 disk,
                 memory,
                 at(assessed, &preflight.doubt),
+                at(assessed, &preflight.degradation),
                 self.slow_fork(assessed),
                 self.wrong_clock(assessed),
             ]

@@ -29,6 +29,7 @@ pub struct Findings {
     pub certificates: Vec<Certificate>,
     pub shortages: Shortages,
     pub doubt: String,
+    pub degradation: String,
     pub gateways: Arc<Gateways>,
     pub timings: Option<Arc<Timings>>,
 }
@@ -41,6 +42,7 @@ impl Findings {
             certificates: self.certificates.clone(),
             shortages: self.shortages.clone(),
             doubt: self.doubt.clone(),
+            degradation: self.degradation.clone(),
         }
     }
 }
@@ -109,6 +111,10 @@ impl SharedFindings {
     pub fn set_doubt(&self, line: String) {
         log::warn!("{line}");
         self.update(|it| std::mem::replace(&mut it.doubt, line) != it.doubt);
+    }
+
+    pub fn set_degradation(&self, line: String) {
+        self.update(|it| std::mem::replace(&mut it.degradation, line) != it.degradation);
     }
 
     pub fn set_certificates(&self, certificates: &[Certificate]) {

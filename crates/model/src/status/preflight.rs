@@ -202,6 +202,8 @@ pub struct Preflight {
     pub shortages: Shortages,
     /// Why a value here may not be the one that clients have seen; empty if there is no such reason.
     pub doubt: String,
+    /// What users lose because the module has not found something in this server, or empty.
+    pub degradation: String,
 }
 
 impl Preflight {

@@ -87,7 +87,8 @@ impl NodeMetadata {
         if node_role.declines_vote {
             text += &format!("\nvoter=no\nexecuted={}", self.applied);
         }
-        let Preflight { ineligibility, restart_risk, certificates, shortages, doubt } = &self.preflight;
+        let Preflight { ineligibility, restart_risk, certificates, shortages, doubt, degradation } =
+            &self.preflight;
         if node_role.priority != 0 {
             // A leader of release 0.3 does not know of ineligibility, and must not prefer a node that is ineligible.
             let key = if ineligibility.is_some() { "idle_priority" } else { "priority" };
@@ -99,6 +100,7 @@ impl NodeMetadata {
             ("hazard", restart_risk.as_str()),
             ("unanswered", unanswered.as_str()),
             ("doubt", doubt),
+            ("degradation", degradation),
             ("unloadable", &self.unloadable),
         ];
         for (key, line) in lines.into_iter().chain(shortages.named()) {
@@ -158,6 +160,7 @@ impl NodeMetadata {
                 "priority" | "idle_priority" => metadata.node_role.priority = value.parse().ok()?,
                 "obstacle" => metadata.preflight.ineligibility = Some(Ineligibility::of_word(value)),
                 "hazard" => metadata.preflight.restart_risk = truncated(value, MAX_TROUBLE_BYTES).to_string(),
+                "degradation" => metadata.preflight.degradation = truncated(value, MAX_TROUBLE_BYTES).into(),
                 "doubt" => metadata.preflight.doubt = truncated(value, MAX_TROUBLE_BYTES).into(),
                 "unanswered" => {
                     let words = value.chars().take(MAX_UNANSWERED_CHARS).collect::<String>();
@@ -280,6 +283,7 @@ mod tests {
                 certificates: Vec::from_iter(Certificate::named("clients_other_authority", 1, 2)),
                 shortages: Shortages { disk: "no disk".into(), memory: "no memory".into() },
                 doubt: "another server".into(),
+                degradation: "no caches".into(),
             },
             unanswered: Some(Unanswered::Forwarded("no answer within 3000 ms".into())),
             gateways: Arc::new(Gateways { listed: vec![gateway(server), gateway(None)], unlisted: 3 }),

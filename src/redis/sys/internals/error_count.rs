@@ -6,6 +6,7 @@
 use super::notifications::numbers_of_server;
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::api::info::Section;
+use crate::redis::sys::probes;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering::Relaxed};
 
 static PLACE: AtomicPtr<u64> = AtomicPtr::new(std::ptr::null_mut());
@@ -25,7 +26,10 @@ pub fn learn<T>(ctx: &Ctx, fail: impl FnOnce() -> T) -> T {
     found.retain(|word| Some(read(*word)) == before.map(|before| before + 1));
     match found[..] {
         [word] => PLACE.store(word, Relaxed),
-        _ => log::warn!("this server hides its count of errors: a follower needs more time for each command"),
+        _ => probes::degrade(
+            "error_count",
+            "this server hides its count of errors: a follower needs more time for each command",
+        ),
     }
     result
 }

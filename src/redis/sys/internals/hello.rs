@@ -7,6 +7,7 @@ use super::function;
 use super::notifications::numbers_of_server;
 use super::procedures::{self, Procedure};
 use crate::redis::sys::api::{Ctx, Locked, info};
+use crate::redis::sys::probes;
 use std::ffi::c_int;
 
 struct Found {
@@ -22,8 +23,9 @@ static FOUND: Locked<Option<Found>> = Locked::new();
 /// From now on `says_master` decides at each `HELLO`. The pointer can only be found on a replica, so on a master this does nothing.
 pub fn disguise(ctx: &Ctx, says_master: impl Fn() -> bool + 'static) {
     if FOUND.get().is_none() && ctx.is_replica() {
-        let found = find(ctx, Box::new(says_master))
-            .map_err(|error| log::warn!("HELLO shows this node as a replica: {error}"));
+        let found = find(ctx, Box::new(says_master)).map_err(|error| {
+            probes::degrade("hello", format!("HELLO shows this node as a replica: {error}"))
+        });
         FOUND.get_or_init(|| found.ok());
     }
 }

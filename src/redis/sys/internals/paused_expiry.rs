@@ -6,6 +6,7 @@
 
 use super::{function, marks};
 use crate::redis::sys::api::{self, Ctx, Locked, OK, OwnedStr, Str, api};
+use crate::redis::sys::probes;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use std::cell::RefCell;
 use std::ffi::{c_char, c_int};
@@ -47,7 +48,10 @@ pub fn end_turn(ctx: &Ctx, is_gate_open: bool) {
         marks::flush_effects();
     };
     if let Err(error) = with_expiry(look_up) {
-        log::warn!("keys that expire during CLIENT PAUSE stay on the other nodes until it ends: {error}");
+        probes::degrade(
+            "expiry_in_pause",
+            format!("keys that expire during CLIENT PAUSE stay on the other nodes until it ends: {error}"),
+        );
     }
     take();
 }

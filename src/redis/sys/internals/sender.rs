@@ -8,6 +8,7 @@
 use super::{symbol, symbols};
 use crate::redis::sys::api;
 use crate::redis::sys::output::Client;
+use crate::redis::sys::probes;
 use redis_module::raw;
 use std::ffi::c_void;
 use std::sync::{Mutex, OnceLock};
@@ -94,7 +95,7 @@ pub(in crate::redis::sys) unsafe fn check(command: *mut raw::RedisModuleCommandF
         let client = of(command).map(symbols::client).filter(|client| !client.is_null());
         let found = CLIENT_WORDS.into_iter().find(|at| client == Some(shown(command, *at)));
         if found.is_none() {
-            log::warn!("this server does not show who sends a command: data commands run inside the module, which costs more");
+            probes::degrade("senders", "this server does not show who sends a command: data commands cost more, and CLIENT PAUSE and client-side caches do not work");
         }
         found.unwrap_or(0)
     });

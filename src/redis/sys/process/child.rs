@@ -1,5 +1,6 @@
 //! The module's work in forked children of the server, mainly in those that write a snapshot or a user's dump.
 
+use crate::redis::sys::probes;
 use crate::redis::sys::process::open_files;
 use redisraft_storage::limits::DISK_CHUNK_BYTES;
 use redisraft_storage::log::LOCK_NAME;
@@ -24,8 +25,9 @@ pub fn install() {
         let null = libc::open(c"/dev/null".as_ptr(), libc::O_RDWR | libc::O_CLOEXEC);
         NULL.store(null, Ordering::Relaxed);
         if null < 0 || libc::pthread_atfork(None, None, Some(let_go)) != 0 {
-            log::warn!(
-                "children of this server will hold its connections and the lock of its log as long as they live"
+            probes::degrade(
+                "children",
+                "children of this server will hold its connections and the lock of its log as long as they live",
             );
         }
     }

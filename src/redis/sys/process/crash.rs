@@ -15,6 +15,7 @@
 
 use crate::redis::sys::internals::{function, symbols};
 use crate::redis::sys::output::poison;
+use crate::redis::sys::probes;
 use crate::redis::sys::process::{crash_deadline, crash_note, open_files, signals};
 use redisraft_storage::halt;
 use std::ffi::{c_int, c_void};
@@ -54,8 +55,9 @@ static FORMER_OUT_OF_MEMORY: OnceLock<OutOfMemory> = OnceLock::new();
 pub fn install() {
     PROCESS.store(std::process::id(), Ordering::SeqCst);
     if handle_lack_of_memory().is_err() {
-        log::warn!(
-            "this server hides the handler of its allocator: a forwarded command that exhausts the memory may end two nodes"
+        probes::degrade(
+            "out_of_memory",
+            "this server hides the handler of its allocator: a forwarded command that exhausts the memory may end two nodes",
         );
     }
     for (signal, former) in SIGNALS.into_iter().zip(&FORMER) {
@@ -70,8 +72,11 @@ pub fn install() {
             let is_handled = action.sa_sigaction != libc::SIG_DFL && action.sa_sigaction != libc::SIG_IGN;
             if is_handled && !symbols::is_of_server(action.sa_sigaction) {
                 // The other handler may recover from the signal, and then the node must keep running.
-                log::warn!(
-                    "another module handles signal {signal}: should the server crash by it, this node lives on until the server has ended. Load redis-raft before that module"
+                probes::degrade(
+                    "crashes",
+                    format!(
+                        "another module handles signal {signal}: should the server crash by it, this node lives on until the server has ended. Load redis-raft before that module"
+                    ),
                 );
                 continue;
             }

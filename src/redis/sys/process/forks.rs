@@ -6,6 +6,7 @@
 //! With a handler of `pthread_atfork`, the announced pause covers only the fork itself, however late a follower's
 //! server reaches the command that forks.
 
+use crate::redis::sys::probes;
 use nix::errno::Errno;
 use redisraft_model::bridge::{Bridge, ToNode};
 use redisraft_model::time::clock;
@@ -28,8 +29,9 @@ pub fn install(bridge: Arc<Bridge>) {
     SERVER.get_or_init(|| (std::process::id(), bridge));
     // SAFETY: names functions of this module, which is never unloaded.
     if unsafe { libc::pthread_atfork(Some(before), Some(after), None) } != 0 {
-        log::warn!(
-            "forks of this server will not be announced: one that outlasts raft.election-timeout causes an election"
+        probes::degrade(
+            "forks",
+            "forks of this server will not be announced: one that outlasts raft.election-timeout causes an election",
         );
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! Otherwise, and for the second signal, the server's handler runs at once, as without the module.
 
+use crate::redis::sys::probes;
 use std::ffi::{c_int, c_void};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::sync::OnceLock;
@@ -39,7 +40,7 @@ pub fn install(wake_fd: BorrowedFd<'static>) {
         (read == 0 && handled).then_some(action)
     };
     let (Some(terminate), Some(interrupt)) = (own(libc::SIGTERM), own(libc::SIGINT)) else {
-        log::warn!("the server handles no signals: a SIGTERM will not hand leadership over");
+        probes::degrade("signals", "the server handles no signals: a SIGTERM will not hand leadership over");
         return;
     };
     let installed = Installed { process: std::process::id(), wake_fd, terminate, interrupt };

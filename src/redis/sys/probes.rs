@@ -1,0 +1,30 @@
+//! What the module has not found in this server, and does without. Every such fallback is recorded here, so that `INFO`
+//! and `RAFT.STATUS` show it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+/// What is lost, by the name of the feature.
+static DEGRADED: Mutex<BTreeMap<&str, String>> = Mutex::new(BTreeMap::new());
+
+fn degraded() -> MutexGuard<'static, BTreeMap<&'static str, String>> {
+    DEGRADED.lock().expect("no holder of this lock can panic")
+}
+
+/// `loss` says what a user will notice. It is logged the first time.
+pub fn degrade(feature: &'static str, loss: impl Into<String>) {
+    degraded().entry(feature).or_insert_with(|| {
+        let loss = loss.into();
+        log::warn!("{loss}");
+        loss
+    });
+}
+
+pub fn degraded_features() -> Vec<&'static str> {
+    degraded().keys().copied().collect()
+}
+
+/// One line, which is empty if everything works.
+pub fn losses() -> String {
+    Vec::from_iter(degraded().values().map(String::as_str)).join("; ")
+}
