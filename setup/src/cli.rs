@@ -67,6 +67,8 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Try whether a server's program works with the module, in a temporary cluster on this machine
+    CheckServer(CheckArguments),
     /// Print the completions for a shell
     Completions { shell: clap_complete::Shell },
     /// Print the manual page of the program, or of one command
@@ -135,6 +137,19 @@ pub struct GatewayArguments {
     pub port: Option<u16>,
     #[command(flatten)]
     pub start: StartArguments,
+}
+
+#[derive(Args)]
+pub struct CheckArguments {
+    /// The program, such as redis-server or /opt/valkey/bin/valkey-server
+    #[arg(value_name = "PATH")]
+    pub program: PathBuf,
+    /// The module [default: the libredisraft.so that was installed or built with this program]
+    #[arg(long, value_name = "FILE", env = "REDIS_RAFT_MODULE", hide_env_values = true)]
+    pub module: Option<PathBuf>,
+    /// Further options of each server, such as --loadmodule /usr/lib/redis/modules/rejson.so. Paths must be absolute
+    #[arg(last = true, value_name = "OPTION")]
+    pub server_arguments: Vec<OsString>,
 }
 
 #[derive(Args)]

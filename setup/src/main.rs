@@ -48,6 +48,7 @@ fn run(line: &CommandLine) -> Result<()> {
         Command::Gateway(arguments) => commands::gateway::run(&layout()?, arguments),
         Command::Cli { arguments, .. } => commands::client::run(&layout()?, arguments),
         Command::Renew { dry_run } => commands::renew::run(&layout()?, *dry_run),
+        Command::CheckServer(arguments) => commands::check_server::run(arguments),
         Command::Completions { shell } => {
             // Into memory first: the generator panics where it cannot write.
             let mut script = Vec::new();

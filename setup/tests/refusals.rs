@@ -46,6 +46,8 @@ fn a_mistake_is_named_with_what_to_do_and_changes_nothing() {
         ("join raft-node-KjgNCiQx", 1, "cut off or damaged"),
         ("token", 1, "this machine is no node"),
         ("token --user ann", 2, "--gateway"),
+        ("check-server", 2, "<PATH>"),
+        ("check-server /no/redis-server", 1, "there is no program /no/redis-server"),
         ("renew", 1, "this machine is no node"),
         ("cli --help", 0, "Run redis-cli with"),
         ("man joni", 1, "there is no command joni"),

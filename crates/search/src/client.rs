@@ -10,6 +10,8 @@ const MARKS: [&str; 2] = ["\u{1}step", "\u{2}over"];
 pub struct Client<S> {
     pub name: &'static str,
     stream: S,
+    /// What the server has pushed behind the last step. It counts as output of the next one.
+    pushed: Vec<u8>,
 }
 
 pub fn words(line: &[&str]) -> Words {
@@ -18,7 +20,7 @@ pub fn words(line: &[&str]) -> Words {
 
 impl<S: Read + Write> Client<S> {
     pub fn new(name: &'static str, stream: S) -> Self {
-        Client { name, stream }
+        Client { name, stream, pushed: Vec::new() }
     }
 
     /// Sends all commands at once. Returns the bytes that the server has written for the commands of each step.
@@ -40,24 +42,31 @@ impl<S: Read + Write> Client<S> {
                 start = end;
             }
         }
+        self.pushed = output[start..].to_vec();
         match outputs.len() == steps.len() {
             true => Ok(outputs),
             false => Err(self.failure(format!("{} of {} steps are answered", outputs.len(), steps.len()))),
         }
     }
 
+    /// Reads until `end` has come, and returns all but that.
     fn exchange(&mut self, request: &[u8], end: &[u8]) -> io::Result<Vec<u8>> {
         self.stream.write_all(request)?;
-        let (mut output, mut piece) = (Vec::new(), [0; 16 << 10]);
-        while !output.ends_with(end) {
+        let (mut output, mut piece) = (std::mem::take(&mut self.pushed), [0; 16 << 10]);
+        loop {
+            let searched = output.len().saturating_sub(end.len());
             match self.stream.read(&mut piece) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(length) => output.extend_from_slice(&piece[..length]),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(ErrorKind::TimedOut.into()),
                 Err(error) => return Err(error),
             }
+            if let Some(at) = output[searched..].windows(end.len()).rposition(|bytes| bytes == end) {
+                output.drain(searched + at..searched + at + end.len());
+                return Ok(output);
+            }
         }
-        Ok(output)
     }
 
     /// The reply to one command, which may be an error.

@@ -8,7 +8,8 @@
 //! * a follower holds what the leader holds, and has executed each command of the log;
 //! * the server's loader takes the dump of each key of leader and follower.
 //!
-//! The crate talks to the servers only as a client. **It deletes all their data.**
+//! [`features`] tries what no drawn call shows. The crate talks to the servers only as a client.
+//! **It deletes all their data.**
 
 #![forbid(unsafe_code)]
 
@@ -16,11 +17,13 @@ pub mod arguments;
 mod client;
 pub mod commands;
 pub mod dataset;
+pub mod features;
 mod round;
 pub mod trial;
 
 use arguments::Generator;
 use client::Client;
+use redisraft_resp::info_field;
 use round::Stage;
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -80,7 +83,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
-/// Runs `rounds` rounds for each command that writes. The same seed draws the same calls from the same release.
+/// Runs `rounds` rounds for each command that writes, unless the module says that it refuses it. The same seed draws the
+/// same calls from the same release.
 ///
 /// # Errors
 /// A server has failed before the first round. Any later failure is a finding.
@@ -88,10 +92,18 @@ pub fn search<S: Read + Write>(servers: Servers<S>, seed: u64, rounds: usize) ->
     let mut plain = Client::new("the plain server", servers.plain);
     let mut commands =
         commands::data_commands(&plain.ask(&["COMMAND"])?, &plain.ask(&["COMMAND", "DOCS"])?, false);
-    // Scripts and functions are forms in which the other commands are called.
-    commands.retain(|command| command.is_callable() && command.group != "scripting");
-    let [leader, follower] = [("the leader", servers.leader), ("the follower", servers.follower)]
+    let [mut leader, follower] = [("the leader", servers.leader), ("the follower", servers.follower)]
         .map(|(name, stream)| Client::new(name, stream));
+    let info = leader.ask(&["INFO", "raft"])?.text().unwrap_or_default();
+    let refused =
+        Vec::from_iter(info_field(&info, "raft_server_refused_commands").unwrap_or_default().split(','));
+    let is_refused = |name: &str| {
+        refused.contains(&name) || name.split_once('|').is_some_and(|it| refused.contains(&it.0))
+    };
+    // Scripts and functions are forms in which the other commands are called.
+    commands.retain(|command| {
+        command.is_callable() && command.group != "scripting" && !is_refused(&command.name)
+    });
     let mut stage = Stage::new(plain, leader, follower)?;
     let (mut generator, mut report) = (Generator::odd(seed), Report::default());
     for command in &commands {

@@ -31,6 +31,13 @@ impl Programs {
         Ok(programs)
     }
 
+    /// Finds the programs, and asks nothing of the server.
+    pub fn unchecked(server: &Path, module: Option<&Path>) -> Result<Programs> {
+        let server =
+            find_program(server).ok_or_else(|| format!("there is no program {}", server.display()))?;
+        Ok(Programs { server, module: find_module(module)? })
+    }
+
     fn check_server(&self) -> Result<()> {
         let name = self.server.display();
         let said = |arguments: &[&str]| {
@@ -72,14 +79,19 @@ fn on_path(name: &Path) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|path| path.is_file())
 }
 
+/// Links stay unresolved: Debian's redis-server is a link to a program that acts by its name.
+fn find_program(name: &Path) -> Option<PathBuf> {
+    let found =
+        if name.components().count() == 1 { on_path(name) } else { name.is_file().then(|| name.into()) };
+    absolute(found?).ok()
+}
+
 fn find_server(layout: &Layout) -> Result<PathBuf> {
     let found = match &layout.server {
-        Some(name) if name.components().count() == 1 => on_path(name),
-        Some(path) => path.is_file().then(|| path.clone()),
-        None => ["redis-server", "valkey-server"].into_iter().find_map(|name| on_path(name.as_ref())),
+        Some(name) => find_program(name),
+        None => ["redis-server", "valkey-server"].into_iter().find_map(|name| find_program(name.as_ref())),
     };
-    // Links stay unresolved: Debian's redis-server is a link to a program that acts by its name.
-    found.and_then(|path| absolute(path).ok()).ok_or_else(|| match &layout.server {
+    found.ok_or_else(|| match &layout.server {
         Some(given) => format!("--server: there is no program {}", given.display()),
         None => {
             "neither redis-server nor valkey-server is in PATH: install one, or name it with --server".into()

@@ -73,7 +73,7 @@ const FORMAT: Part =
 /// The tests of what the module does differently on each kind of server. `scripts/checks/matrix.sh` runs all tests on all servers.
 const ON_EACH_SERVER: &str = "commands:: failover::killing_the_leader forwarding_bounds:: forwarding_faults:: gate:: leaks:: modules:: native:: once:: \
     gateway_settings::gateway_serves_with_and receipts:: reply_bounds:: secrets:: slots::fences start:: tracking:: \
-    gateway_writes::cache_is_told gateway_writes::subscriber_gets";
+    check_server::a_supported gateway_writes::cache_is_told gateway_writes::subscriber_gets";
 /// Debian 12 has Redis 7.0, on which the module executes each command itself.
 const ON_INSTALLED: &str = "effects::a_leader forwarding:: meets_the_seal pipelines::on_the_chosen replicas::stock \
     restore::an_expiry tutorial::";

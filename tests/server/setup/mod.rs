@@ -1,5 +1,6 @@
 //! The program `redis-raft`, without systemd. `scripts/checks/setup.sh` has machines with systemd and the package.
 
+mod check_server;
 mod lab;
 mod mistakes;
 
