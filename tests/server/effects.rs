@@ -469,9 +469,12 @@ fn key_specifications(connection: &mut Connection) -> BTreeMap<String, String> {
             open.extend(parts[9].array());
             continue;
         }
-        let mut specs: Vec<String> = parts[8].array().iter().filter_map(specification).collect();
+        let name = parts[0].text().to_ascii_lowercase();
+        // The conditions that `EXEC` takes on Valkey 9.2 are in no log.
+        let mut specs: Vec<String> =
+            parts[8].array().iter().filter(|_| name != "exec").filter_map(specification).collect();
         specs.dedup();
-        found.insert(parts[0].text().to_ascii_lowercase(), specs.join(" "));
+        found.insert(name, specs.join(" "));
     }
     found
 }
