@@ -1,5 +1,5 @@
 //! Everything that the module uses of the server outside the module API. `tests/tidy.rs` checks that the list of
-//! symbols is complete.
+//! symbols is complete, and `scripts/checks/internals.py` compares what the table names between two source trees.
 //!
 //! Checked against the sources of Redis 7.0, 7.2, 7.4, 8.0, 8.6 and 8.8, and of Valkey 8.0, 8.1, 9.0 and 9.1.
 //!
@@ -12,10 +12,10 @@
 //! | `thread_reads.rs` | of Valkey 9: `freePrefetchCommandsBatch`; of Redis 7: `loadServerConfigFromString` | |
 //! | `unparsed_input.rs` | of Valkey 9: `inMainThread`, `canParseCommand`, `queueClientForReprocessing` | |
 //! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
-//! | `sender.rs` | `server` | the context of a filter; the current client in `server`, and a client's id |
+//! | `sender.rs` | `server` | `RedisModuleCommandFilterCtx`; the current client in `server`, and a client's id |
 //! | `error_count.rs` | `server` | the count of error replies in `server` |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
-//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a context, and its database |
+//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a `RedisModuleCtx`, and its database |
 //! | `hello.rs` | `helloCommand` | the master's host, its port and `repl-timeout` in `server` |
 //! | `procedures.rs` | `lookupCommandByCString` | the function of a command |
 //! | `scans.rs` | `scanCommand`, `hscanCommand`, `sscanCommand`, `zscanCommand`, `addReplyError`, `createClient`, `replaceClientCommandVector` | the words of a client's command |
@@ -23,7 +23,7 @@
 //! | `idle_time.rs` | `createClient`, `freeClient`, `catClientInfoString`, `sdsempty`, `sdsfree` | the time of a client's last interaction |
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
 //! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest`, `removeExpire` | `RedisModuleKey` |
-//! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `getDecodedObject`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of an object, the header of `sds`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
+//! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `getDecodedObject`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of a `redisObject`, the headers of `sds`, such as `sdshdr8`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/reserved_connections.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
