@@ -48,8 +48,10 @@ const TIMEOUT_US: u64 = 30_000_000;
 const TIMEOUT_FACTOR: u64 = 3;
 /// The pause before another comparison after the leader's own server has failed.
 const RETRY_US: u64 = 60_000_000;
-/// How often a node with a wrong dataset asks for a snapshot.
-const RENEW_US: u64 = 2_000_000;
+/// The pause before a comparison is tried again whose server was not ready or not free.
+const POSTPONED_US: u64 = 2_000_000;
+/// How often a node with a wrong dataset asks for a snapshot. The leader offers a new one only when it is asked again.
+const RENEW_US: u64 = 500_000;
 
 /// A comparison in progress, as the leader sees it.
 struct Comparison {
@@ -333,13 +335,13 @@ impl Node {
         }
         let Some(epoch) = self.server.epoch() else {
             // The server is not ready yet, and may take long.
-            self.repair.datasets.next_us = Some(now_us + RENEW_US);
+            self.repair.datasets.next_us = Some(now_us + POSTPONED_US);
             return Ok(());
         };
         let is_free = self.repair.datasets.current.is_none() && self.repair.datasets.own.is_none();
         if !is_free || self.snapshots.is_making() || self.snapshots.transfers.is_installing() {
             // The server can fork for only one thing at a time, so try again shortly.
-            self.repair.datasets.next_us = Some(now_us + RENEW_US);
+            self.repair.datasets.next_us = Some(now_us + POSTPONED_US);
             return Ok(());
         }
         if !self.may_fork(world) {
