@@ -101,11 +101,13 @@ impl Site {
         wait_for("a restore from the backups", PATIENCE, || {
             let node = Server::start(Setup::with_module().server_arguments(&with_defects()));
             let restore = format!("RAFT.CLUSTER INIT FROM {} FORCE", self.backups.path().display());
-            if node.connect().run(&restore).is_error("") {
-                return false;
+            let mut reply = node.connect().run(&restore);
+            if !reply.is_error("") {
+                node.wait_leading();
+                reply = node.connect().run(read);
             }
-            node.wait_leading();
-            node.connect().run(read).text() == expected
+            eprintln!("a restored node answers {reply:?}");
+            reply.text() == expected
         });
 
         (0..4).for_each(|node| self.cluster.kill(node));

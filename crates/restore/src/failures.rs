@@ -10,8 +10,7 @@ const OTHER_WAYS: &str = "Take an earlier moment, or one after the next backup. 
 pub fn check(log: &str) -> Result<(), String> {
     let mut failed: Vec<(&str, &str)> = Vec::new();
     for line in log.lines() {
-        let record = || Record::of_word(line.split_once(" # ")?.1);
-        match (line.rsplit_once("' after processing the command "), record()) {
+        match (line.rsplit_once("' after processing the command "), record(line)) {
             (_, Some(Record::Mended { commands })) => {
                 // The server does not say which command of a transaction has failed.
                 let is_mended = |name: String| name == "exec" || commands.split(' ').any(|it| it == name);
@@ -44,6 +43,13 @@ pub fn check(log: &str) -> Result<(), String> {
              version and the modules that the cluster had"
         )),
     }
+}
+
+/// Since Valkey 9.1 a module runs the scripts, and its name stands before what they log.
+fn record(line: &str) -> Option<Record> {
+    let message = line.split_once(" # ")?.1;
+    let of_module = message.strip_prefix('<').and_then(|rest| rest.split_once("> "));
+    Record::of_word(of_module.map_or(message, |(_, text)| text))
 }
 
 /// `frontend/replay/append_only.rs` repeats an `XADD` on purpose. Release 0.1 has logged some `MOVE` and `COPY` in the
@@ -97,6 +103,11 @@ mod tests {
     fn the_failure_of_another_module_counts_if_a_gap_follows() {
         assert_eq!(checked("!bf.madd"), Ok(()));
         assert!(checked("!bf.madd,gap").is_err_and(|error| error.contains("logged 'bf.madd'")));
+    }
+
+    #[test]
+    fn a_record_counts_also_if_a_module_has_logged_it() {
+        assert!(check("1:M # <lua> raft failure lost 7 text").is_err_and(|error| error.contains("(loss 7)")));
     }
 
     #[test]
