@@ -91,6 +91,7 @@ fn main() -> ExitCode {
     let bound = Duration::from_secs(arguments.bound_seconds);
     let (started, mut summary, mut failures) = (Instant::now(), Summary::default(), Vec::new());
     summary.former_release = arguments.former_release;
+    summary.always_has_defects = arguments.defects;
     for seed in arguments.seed.or(arguments.first).unwrap_or(clock).. {
         let mut plan = Plan::draw(seed, &scale);
         plan.features.extend(arguments.tls.then_some(Feature::Tls));

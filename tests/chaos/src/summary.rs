@@ -25,6 +25,8 @@ pub struct Summary {
     /// The servers take `CLIENT PAUSE`, which Redis 7.0 refuses.
     pub can_pause: bool,
     pub former_release: FormerRelease,
+    /// Each seed loads the module with defects. A node with an unknown module never rolls back single keys.
+    pub always_has_defects: bool,
     answered: Counts,
     unknown: Counts,
     refused: BTreeMap<String, u64>,
@@ -216,7 +218,8 @@ impl Summary {
         let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || may_mix).map(|kind| (kind, kind));
         let effects = EFFECTS
             .into_iter()
-            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause));
+            .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause))
+            .filter(|(name, _)| *name != effects::PARTIAL_ROLLBACKS || !self.always_has_defects);
         let operations =
             OPERATIONS.into_iter().filter(|it| !self.answered.contains_key(it)).map(|it| (it, "kill"));
         let features = features::all().filter(|it| self.seeds_with(&[*it]) == 0).map(|it| format!("{it:?}"));
