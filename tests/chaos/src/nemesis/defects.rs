@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{Active, Nemesis, REPLY, TICK, Undo};
 use crate::chronicle::Circumstance;
+use crate::features::Feature;
 use crate::judges::defects::{BrokenWrite, Outcome};
 use crate::plan::Defect;
 use crate::violation::Result;
@@ -24,6 +25,9 @@ impl Nemesis<'_> {
         {
             return Ok(None);
         }
+        // The large key cannot be evicted, and would leave the other clients no room under `maxmemory`.
+        let lacks_room = defect == Defect::FailsOnLargeKey && self.fleet.has(Feature::Maxmemory);
+        let defect = if lacks_room { Defect::Fails } else { defect };
         self.await_sound_nodes()?;
         let (write, leader) = (BrokenWrite::new(defect, self.random.draw()), self.leader());
         let term = self.fleet.info(leader).and_then(|mut info| info.remove("raft_current_term"));
