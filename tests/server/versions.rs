@@ -118,7 +118,8 @@ fn rolling_upgrade_keeps_what_clients_have_read() {
     }
     write_what_versions_execute_differently(&mut cluster, "meanwhile");
     assert_eq!(client.repeat(&["XDEL", "jobs", "1-0"]).text(), "1");
-    assert_eq!(client.repeat(&["EVAL", "for i = 1, 3000 do redis.call('SET', i, i) end", "0"]), Value::Nil);
+    // These keys fit into one read of their states. Whether a second read is made depends on the clock.
+    assert_eq!(client.repeat(&["EVAL", "for i = 1, 900 do redis.call('SET', i, i) end", "0"]), Value::Nil);
     cluster.server(leader).terminate();
     start_upgraded(&mut cluster, leader);
     let status = status_when_healthy(&mut cluster);

@@ -6,6 +6,7 @@ use super::patience::{self, Patience};
 use super::*;
 use crate::frames::SliceFrame;
 use redisraft_model::bridge::ToMain;
+use redisraft_model::dataset::rollback::MAX_ASKED_KEYS;
 use redisraft_model::dataset::slices::sample::{Content, Keys};
 use redisraft_model::dataset::slices::{carry_out, read_given};
 use redisraft_model::records::timestamp::sample::entry;
@@ -134,11 +135,14 @@ struct Pair {
     log: Model,
     keys: [Keys; 2],
     now_us: u64,
+    /// The time between two turns.
+    turn_us: u64,
 }
 
 impl Pair {
     fn new() -> Pair {
-        Pair { carrying: Carrying::new(1, 0), log: Model::default(), keys: Default::default(), now_us: 0 }
+        let (log, keys) = Default::default();
+        Pair { carrying: Carrying::new(1, 0), log, keys, now_us: 0, turn_us: 1000 }
     }
 
     /// Logs a write that has these results on the leader and on the member.
@@ -152,7 +156,7 @@ impl Pair {
     /// Takes some turns, and returns the entry that is proposed in them.
     fn run(&mut self, is_sealed: bool) -> Option<Vec<u8>> {
         for _ in 0..100 {
-            self.now_us += 1000;
+            self.now_us += self.turn_us;
             let view = carrying::View {
                 now_us: self.now_us,
                 own: OLD,
@@ -219,6 +223,16 @@ fn only_keys_that_were_seen_to_be_equal_are_not_carried() {
     let (gap, names) = pair.hand_over();
     assert!(gap.is_empty() && names.len() <= FEW_KEYS + 1, "{gap}, {} keys", names.len());
     assert!(["a-changed", "a-extra", "equal0000"].iter().all(|name| names.iter().any(|it| it == name)));
+}
+
+#[test]
+fn many_keys_are_carried_in_several_reads_until_the_time_is_over() {
+    for (turn_us, reads, expected_gap) in [(1000, 3, ""), (200_000, 2, "1000 keys were left")] {
+        let mut pair = Pair { turn_us, ..Pair::new() };
+        (0..3 * MAX_ASKED_KEYS).for_each(|number| pair.write(&format!("k{number}"), [Some("1"); 2]));
+        let (gap, names) = pair.hand_over();
+        assert_eq!((gap.split(',').next(), names.len()), (Some(expected_gap), reads * MAX_ASKED_KEYS));
+    }
 }
 
 #[test]
