@@ -78,7 +78,8 @@ add_checker() {
     local home="$servers/$1" words
     [ ! -e "$home/checker/redis-check-rdb" ] || return 0
     mkdir -p "$home/checker"
-    eval "words=($(sed -n 's/^exec \(.*\) "$@".*/\1/p' "$home/redis-server"))"
+    words=("$(realpath "$home/redis-server")")
+    [ "$(head -c 2 "${words[0]}")" != '#!' ] || eval "words=($(sed -n 's/^exec \(.*\) "$@".*/\1/p' "$home/redis-server"))"
     if [ "${#words[@]}" -eq 1 ]; then
         ln -s "${words[0]}" "$home/checker/redis-check-rdb"
     else
@@ -188,6 +189,10 @@ if [ -z "$emulated" ]; then
     for name in "${from_conda[@]}"; do fetch_from_conda "$name"; done
     make_unchecked
 fi
+# Builds that were linked by hand.
+for linked in "$servers"/*/redis-server; do
+    [ ! -x "$linked" ] || add_checker "$(basename "$(dirname "$linked")")"
+done
 for name in "$@"; do
     [ -x "$servers/$name/redis-server" ] || fail "there is no server $name: see scripts/servers.sh --list"
 done

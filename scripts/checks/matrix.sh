@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # scripts/checks/matrix.sh [NAME ..]: runs the server tests on the installed server and on those of scripts/servers.sh, and prints
-# a table. A NAME is one of `scripts/servers.sh --list`, or "installed". TESTS="start gate .." chooses files of tests/server/.
+# a table. A NAME is one of `scripts/servers.sh --list`, "installed", or that of a build which you have linked to
+# target/servers/NAME/redis-server. TESTS="start gate .." chooses files of tests/server/.
 # The column valkey-unchecked is a Valkey that calls itself newer than any that the module knows, and so is unchecked.
 # The build is that of scripts/test.sh. TEST_PROFILE=dev uses the unoptimised build of `cargo test` instead.
 set -euo pipefail
@@ -10,7 +11,10 @@ export TEST_PROFILE="${TEST_PROFILE:-checks}"
 make_room_for_tests
 
 names=("$@")
-[ "${#names[@]}" -gt 0 ] || mapfile -t names < <(echo installed && scripts/servers.sh --list)
+[ "${#names[@]}" -gt 0 ] || mapfile -t names < <(
+    echo installed
+    { scripts/servers.sh --list && { compgen -G 'target/servers/*/redis-server' || true; } | cut -d / -f 3; } | sort -Vu
+)
 scripts/servers.sh >/dev/null # some tests need two versions
 [[ " ${names[*]} " != *" valkey-testing "* ]] || scripts/servers.sh valkey-testing >/dev/null
 mkdir -p target/matrix

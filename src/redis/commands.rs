@@ -17,7 +17,7 @@ use crate::redis::sys::callbacks::Stateless;
 use crate::redis::sys::callbacks::commands::{
     KeyUse, categorize, create, create_in, declare_keys_after, declare_unknown_keys,
 };
-use crate::redis::sys::internals::sender;
+use crate::redis::sys::internals::{interception, sender};
 use crate::redis::sys::process::crash_note;
 use redisraft_admin::watch;
 use redisraft_frontend::clients::reserved_connections;
@@ -145,6 +145,12 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     create(ctx, slots::inside::NAME, flags, |ctx, words| {
         slots::inside::checked_command(ctx, get().serving, words)
     })?;
+    create(
+        ctx,
+        interception::NAME,
+        c"no-monitor no-slowlog allow-stale allow-loading",
+        interception::handle,
+    )?;
     let of_script = |ctx: &Ctx, words: &[&Str]| effect::script_command(ctx, get().serving, words);
     create_in(ctx, [effect::NAME, c"WRITE"], c"write no-monitor no-slowlog", of_script)?;
     create_in(ctx, [effect::NAME, c"DENYOOM"], c"write deny-oom no-monitor no-slowlog", of_script)

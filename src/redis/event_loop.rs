@@ -10,12 +10,13 @@ use crate::redis::clients::{
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
 };
-use crate::redis::dataset::{failures, implicit_deletions, rollback};
+use crate::redis::dataset::{implicit_deletions, rollback};
 use crate::redis::host::Host;
 use crate::redis::introspection::{health, topology};
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{Ctx, logger, timers};
 use crate::redis::sys::callbacks::events::Event;
+use crate::redis::sys::internals::idle_time;
 use crate::redis::sys::internals::{sender, thread_reads, unparsed_input};
 use crate::redis::sys::output;
 use crate::redis::sys::process::{crash_note, signals};
@@ -52,6 +53,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             restoring::look(ctx, state.admin);
         }
         Event::Connected(client) => {
+            idle_time::learn(ctx, client);
             logins::connected(state.serving, client);
             state.serving.gateway.iter().for_each(|subscribers| subscribers.connected(client));
         }
@@ -72,7 +74,6 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.serving.table.replace(table);
             state.serving.description.modules_changed();
             rollback::examine(ctx, state.serving);
-            failures::examine(ctx, state.serving);
         }
         Event::ConfigChanged(names) => {
             let is_local = state.admin.sharing.settings_changed(names);
@@ -80,6 +81,10 @@ pub fn on_event(ctx: &Ctx, event: Event) {
                 server_settings::warn_on_gateway(names);
             }
             state.views.latency.settings_changed(ctx, names);
+            server_settings::report_unreviewed(
+                state.serving.gate.is_checked,
+                names.iter().filter_map(|name| name.to_str().ok()),
+            );
             if names.contains(&c"notify-keyspace-events") && state.serving.gate.leads() {
                 implicit_deletions::watch(state.serving);
             }

@@ -3,7 +3,7 @@
 use crate::redis::admin::restoring;
 use crate::redis::clients::{blocking, forwarding, idle, send_away, slots, transactions, wind_down};
 use crate::redis::config::{module_settings, server_settings};
-use crate::redis::dataset::{failures, implicit_deletions, rollback};
+use crate::redis::dataset::{implicit_deletions, rollback};
 use crate::redis::introspection::topology;
 use crate::redis::main_thread::MainThread;
 use crate::redis::sys::api::{self, Ctx, blocked, client_list, info, timers};
@@ -109,7 +109,6 @@ impl roles::Host for Host<'_> {
         }
         server_settings::size_backlog(self.ctx, false);
         rollback::examine(self.ctx, self.state.serving);
-        failures::examine(self.ctx, self.state.serving);
         self.ctx.call(&["REPLICAOF", "127.0.0.1", &port.to_string()])?;
         self.state.serving.follower_reads.follows();
         topology::prepare_hello(self.ctx, self.state.serving);

@@ -6,7 +6,7 @@ use crate::redis::admin::{
     sharing::Sharing,
 };
 use crate::redis::clients::gateway::Subscribers;
-use crate::redis::clients::{Serving, quirks, reserved_connections, scans, self_test, slots};
+use crate::redis::clients::{Serving, fieldsets, quirks, reserved_connections, scans, self_test, slots};
 use crate::redis::config::{
     command_table, config_file, mistakes, module_settings, removed, server_settings, tls,
 };
@@ -18,9 +18,8 @@ use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Str, info, logger};
 use crate::redis::sys::callbacks::{self, events};
-use crate::redis::sys::internals::{self, client_flags, idle_time, marks, symbols};
+use crate::redis::sys::internals::{client_flags, interception, marks, symbols};
 use crate::redis::sys::output;
-use crate::redis::sys::probes;
 use crate::redis::sys::process::{self, child, crash, crash_note, forks, signals};
 use crate::redis::{commands, event_loop};
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -75,13 +74,6 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     config_lines::check_names(&lines)?;
     symbols::find()?;
     client_flags::find()?;
-    if let Err(reason) = idle_time::find() {
-        probes::degrade(
-            "idle_time",
-            format!("keep timeout at 0, or it may close clients that wait for a forwarded command: {reason}"),
-        );
-    }
-    internals::scans::find()?;
     server_settings::check(ctx)?;
     marks::find()?;
     output::find(info::release(ctx), &info::replication_position(ctx)?.0)?;
@@ -91,6 +83,8 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     let (settings, mistakes) = module_settings::load(ctx, &lines)?;
     logger::configure(&settings);
     quirks::protect_tls_clients(ctx, info::release(ctx))?;
+    let is_checked = info::release(ctx).is_some_and(Server::is_checked);
+    server_settings::report_unreviewed(is_checked, lines.iter().map(|line| line.name.as_str()));
     config_file::path(ctx).inspect(|file| config_file::warn_of_overridden(file, &lines));
     let binds = Binds::of(&ctx.config_get("bind")?);
     let setup = setup(ctx, &settings, &binds)?;
@@ -126,6 +120,7 @@ fn load(ctx: &Ctx, words: &[&Str]) -> Result<(), String> {
     }
     server_settings::drop_master(ctx, found.is_some())?;
     commands::register(ctx)?;
+    interception::find(ctx)?;
     let table = command_table::read(ctx, &settings)?; // with the module's own: `RAFT RAFT ..` is none that is unknown
     mistakes::at_load(ctx, mistakes, &settings, found.is_some())?;
     start(ctx, setup, links, found, table, replica_listeners)?;
@@ -323,7 +318,8 @@ fn start(
         raft_thread: RefCell::new(None),
     });
     subscribe(ctx, waker.as_fd().as_raw_fd(), room_fd)?;
-    scans::start(serving)?;
+    scans::start(ctx, serving)?;
+    fieldsets::start(serving);
     signals::install(waker.as_fd());
     child::install();
     forks::install(bridge.clone());

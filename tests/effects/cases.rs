@@ -1,7 +1,7 @@
 //! Calls whose result depends on the process, a setting or the clock, and that are too rare to be drawn.
 
 pub struct Case {
-    /// The case is left out on a server without this command.
+    /// The case is left out on a server without this command, or without the option that follows it.
     pub needs: &'static str,
     /// A `CONFIG SET` of each node, the leader first.
     pub settings: [&'static str; 2],
@@ -30,8 +30,8 @@ pub const STREAM: &str = "XADD stream:5 1 f v;XADD stream:5 2 f v;XADD stream:5 
 /// With blocks of five entries, these trims of `STREAM` stop at the end of the first block. With blocks of two they go on.
 const BLOCKS_OF_2: &str = "stream-node-max-entries 2";
 const BLOCKS_OF_5: &str = "stream-node-max-entries 5";
-const EXACT_XTRIM: Case = case("xdelex", STREAM, "XTRIM stream:5 MAXLEN 5 ACKED");
-const EXACT_XADD: Case = case("xdelex", STREAM, "XADD stream:5 MAXLEN = 6 ACKED 10 f v");
+const EXACT_XTRIM: Case = case("xtrim ACKED", STREAM, "XTRIM stream:5 MAXLEN 5 ACKED");
+const EXACT_XADD: Case = case("xtrim ACKED", STREAM, "XADD stream:5 MAXLEN = 6 ACKED 10 f v");
 
 const NAMED: &str = "XADD stream:6 IDMP p i * f 1;XADD stream:6 IDMP p j * f 2;XADD stream:6 IDMP p i MAXLEN ~ 9 LIMIT 5 * f 3";
 
@@ -76,10 +76,10 @@ pub const CASES: [Case; 30] = [
     case("hgetex", HASH, "HGETEX hash:5 PERSIST FIELDS 2 gone a"),
     case("hsetex", HASH, "HSETEX hash:5 KEEPTTL FIELDS 2 gone 5 a 6"),
     case("hsetex", ONLY_GONE, "HSETEX hash:5 FNX FIELDS 1 gone 5"),
-    case("xdelex", STREAM, "XTRIM stream:5 MAXLEN ~ 0 ACKED"),
-    case("xdelex", STREAM, "XTRIM stream:5 MINID ~ 9 LIMIT 4 ACKED"),
-    case("xdelex", STREAM, "XADD stream:5 MINID ~ 8 ACKED 10 f v"),
-    case("xdelex", STREAM, "XTRIM stream:5 MINID ~ 4 DELREF"),
+    case("xtrim ACKED", STREAM, "XTRIM stream:5 MAXLEN ~ 0 ACKED"),
+    case("xtrim ACKED", STREAM, "XTRIM stream:5 MINID ~ 9 LIMIT 4 ACKED"),
+    case("xtrim ACKED", STREAM, "XADD stream:5 MINID ~ 8 ACKED 10 f v"),
+    case("xtrim ACKED", STREAM, "XTRIM stream:5 MINID ~ 4 DELREF"),
     Case { settings: [BLOCKS_OF_5, BLOCKS_OF_2], ..EXACT_XTRIM },
     Case { settings: [BLOCKS_OF_5, BLOCKS_OF_2], ..EXACT_XADD },
     Case { settings: [BLOCKS_OF_2, BLOCKS_OF_5], ..EXACT_XTRIM },

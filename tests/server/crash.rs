@@ -351,10 +351,9 @@ fn a_server_or_its_child_is_aborted_if_the_crash_report_hangs() {
     assert_eq!(crashed.server(0).wait_exit(), None, "a signal ends it, which allows a core dump");
     for cluster in [&mut crashed, &mut parent] {
         let text = cluster.server(0).log_text();
-        assert!(
-            text.contains("the crash report has not finished") && !text.contains("BUG REPORT END"),
-            "{text}"
-        );
+        // Redis 8.12 has a shorter deadline of its own.
+        let ends = ["the crash report has not finished", "crash report exceeded its timeout"];
+        assert!(ends.iter().any(|end| text.contains(end)) && !text.contains("BUG REPORT END"), "{text}");
     }
     crashed.restart(0);
     for cluster in [&mut crashed, &mut parent] {

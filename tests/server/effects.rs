@@ -21,7 +21,7 @@ use redisraft_resp::Reply;
 use redisraft_search::arguments::{Generator, SHORT_LIFE_MS, Samples};
 use redisraft_search::commands::{self, Command};
 use redisraft_search::dataset::{KEYS, LIBRARY, commands_of, describe, unreplicated};
-use redisraft_search::trial::{FORMS, Form};
+use redisraft_search::trial::{FORMS, Form, is_answered_twice};
 
 /// Added for hard calls: equal weights, members whose scores contradict their names, and keys and fields that are about to expire.
 const HARD: &str = "SADD set:2 d e f g h i j k l m 0;MSET weight:a x weight:b x weight:d x weight:e y weight:f y weight:g x;\
@@ -299,7 +299,9 @@ fn ties_patterns_and_short_lives_give_a_late_follower_the_same_result() {
     let _serial = serial(seconds(if full_run() { 3600 } else { 600 }));
     let (mut pair, mut differences) = (Pair::start_hard(), Vec::new());
     for case in &cases::CASES {
-        if pair.leader.run(&format!("COMMAND INFO {}", case.needs)).array() == [Value::Nil] {
+        let (name, option) = case.needs.split_once(' ').unwrap_or((case.needs, ""));
+        let docs = pair.leader.run(&format!("COMMAND DOCS {name}"));
+        if docs.array().is_empty() || !docs.text().contains(option) {
             continue;
         }
         for (view, setting) in pair.views.iter_mut().zip(case.settings).filter(|(_, one)| !one.is_empty()) {
@@ -317,7 +319,7 @@ fn ties_patterns_and_short_lives_give_a_late_follower_the_same_result() {
                 }
             });
             let calls = vec![format!("{form:?}: {}", case.calls)];
-            differences.extend(Difference::between(calls, pair.describe(case.needs)));
+            differences.extend(Difference::between(calls, pair.describe(name)));
         }
     }
     assert_none(&differences);
@@ -427,6 +429,9 @@ fn a_leader_answers_like_a_plain_server() {
             let words = generator.call(command, &samples);
             if words.iter().any(|word| word == b"*" || word == b"$") {
                 continue; // an id by the clock
+            }
+            if is_answered_twice(&words) {
+                continue;
             }
             let form = *generator.one(&FORMS);
             let client = generator.index(clients.len());

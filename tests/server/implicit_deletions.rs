@@ -3,7 +3,7 @@
 use crate::upgrade::released_module;
 use cluster::{CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
-const ARGUMENTS: &str = "--notify-keyspace-events KEghxe";
+const ARGUMENTS: &str = "--notify-keyspace-events KEghsxe";
 
 pub struct Listener(Connection);
 
@@ -63,6 +63,12 @@ const FIELDS: [&str; 3] = [
     "DEBUG SET-ACTIVE-EXPIRE 1;gone",
 ];
 
+const MEMBERS: [&str; 3] = [
+    "SADD s a b c;MULTI;SREM s c;SPEXPIRE s 30 MEMBERS 2 a b;EXEC;gone",
+    "DEBUG SET-ACTIVE-EXPIRE 0;SADD s a b c;SPEXPIRE s 30 MEMBERS 2 a b;sleep;SISMEMBER s a;SREM s c",
+    "DEBUG SET-ACTIVE-EXPIRE 1;gone",
+];
+
 #[test]
 fn each_node_announces_what_a_plain_server_does() {
     let _serial = serial(seconds(120));
@@ -72,8 +78,11 @@ fn each_node_announces_what_a_plain_server_does() {
     let mut control = Listener::at(&plain);
     let mut listeners = [0, 1].map(|node| Listener::at(cluster.server_at(node)));
     let has_fields = !plain.connect().run("HPEXPIRE h 1 FIELDS 1 f").is_error("");
+    let has_members = !plain.connect().run("SPEXPIRE s 1 MEMBERS 1 m").is_error("");
     let mut all = String::new();
-    for lines in KEYS.iter().chain(FIELDS.iter().filter(|_| has_fields)) {
+    for lines in
+        KEYS.iter().chain(FIELDS.iter().filter(|_| has_fields)).chain(MEMBERS.iter().filter(|_| has_members))
+    {
         play(&plain, lines);
         play(cluster.server_at(leader), lines);
         let expected = control.heard();

@@ -153,6 +153,10 @@ fn a_source_that_is_not_paused_must_be_idle() {
     // Expiry is no write.
     admin.run("SET short 1 PX 1000");
     let (writes, mut node) = (admin.run("GET writes"), new.connect());
+    if cluster::server_name() == "valkey-9.2" {
+        // This server counts an expiry among its changes, where nothing tells it from a write.
+        assert!(init(&mut node).contains("stop its writers"));
+    }
     assert!(init(&mut node).starts_with("OK"));
     assert_eq!(node.run("GET writes"), writes);
 }

@@ -69,6 +69,7 @@ mod modules;
 mod monitoring;
 mod move_in;
 mod native;
+mod newer_commands;
 mod once;
 mod partition;
 mod pause;

@@ -13,7 +13,7 @@ fn a_command_that_the_log_or_the_module_needs_cannot_be_removed() {
     let _serial = serial(seconds(90));
     for (name, reason) in [
         ("DEL", "expired"),
-        ("SREM", "remove SPOP too"),
+        ("RPOPLPUSH", "remove BRPOPLPUSH too"),
         ("MULTI", "transactions"),
         ("CONFIG", "settings"),
         ("COMMAND", "learns"),
@@ -25,7 +25,7 @@ fn a_command_that_the_log_or_the_module_needs_cannot_be_removed() {
 #[test]
 fn a_cluster_works_without_other_commands_and_says_what_it_lacks() {
     let _serial = serial(seconds(120));
-    let removed = without("FLUSHALL FLUSHDB KEYS BGSAVE DEBUG UNLINK SPOP SREM RPUSH");
+    let removed = without("FLUSHALL FLUSHDB KEYS BGSAVE DEBUG UNLINK BRPOPLPUSH RPOPLPUSH RPUSH");
     let server_arguments = Some(format!("{removed} --lazyfree-lazy-expire yes"));
     let module_arguments = vec!["once-retention-ms=1".to_owned()];
     let mut cluster =

@@ -74,7 +74,9 @@ fn errors_of_scripts_reach_their_own_clients_as_on_a_plain_server() {
     let (mut gateway, mut plain) = (ready(setup(&cluster.ports())), Server::start(Setup::plain()));
     let [got, expected] =
         [&mut gateway, &mut plain].map(|it| outputs(send_together(it, &scripts_beside_each_other())));
-    assert!(expected.iter().any(|output| output.matches("\r\n").count() > 1), "no error has two lines");
+    // Redis 8.12 puts each error of a script on one line.
+    let has_two_lines = expected.iter().any(|output| output.matches("\r\n").count() > 1);
+    assert!(has_two_lines || server_name() == "redis-8.12", "no error has two lines");
     for (at, (got, expected)) in got.iter().zip(&expected).enumerate() {
         // On Redis 7.0 the module calls each command, and the server gives it only the first line of an error.
         let is_whole = got == expected

@@ -3,8 +3,8 @@
 use crate::gateway::{forwarding, ready, setup};
 use crate::upgrade::{former_module, upgrade};
 use cluster::{
-    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, Value, encode, seconds,
-    serial, wait_for,
+    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, Value, encode, require,
+    seconds, serial, server_name, wait_for,
 };
 use std::collections::BTreeSet;
 
@@ -111,6 +111,16 @@ fn finish(mut scans: Vec<Scan>, connections: &mut [Connection]) -> usize {
     scans.iter().map(|scan| scan.repeated).sum()
 }
 
+/// Redis 8.12 itself repeats a few members of a sorted set while it resizes that. No other server repeats any here.
+fn repeated_by_server(ways: &[&'static str], connection: &mut Connection) -> usize {
+    let repeated = finish(Scan::all(ways), std::slice::from_mut(connection));
+    assert!(
+        repeated == 0 || server_name() == "redis-8.12" && repeated < 100,
+        "{repeated} elements came again"
+    );
+    repeated
+}
+
 #[test]
 fn scans_at_every_entrance_survive_a_hand_over() {
     let _serial = serial(seconds(240));
@@ -122,7 +132,8 @@ fn scans_at_every_entrance_survive_a_hand_over() {
     let (next, follower) = ((leader + 1) % 3, (leader + 2) % 3);
     let gateway = ready(setup(&cluster.ports()));
     let mut connections = [gateway.connect(), cluster.connect(leader), cluster.connect(follower)];
-    assert_eq!(finish(Scan::all(&WAYS), &mut connections), 0, "one leader starts no scan over");
+    let by_server = repeated_by_server(&WAYS, &mut connections[1]);
+    assert!(finish(Scan::all(&WAYS), &mut connections) <= by_server, "one leader starts no scan over");
 
     let scans = connections.each_mut().map(|connection| begun(&WAYS, connection));
     let carried = begun(&WAYS, &mut cluster.connect(leader));
@@ -158,7 +169,11 @@ fn followers_behind_a_balancer_finish_a_scan() {
     fill(&cluster);
     let leader = cluster.serving_leader();
     let mut connections = [1, 2, 0].map(|offset| readonly(&cluster, (leader + offset) % 3));
-    assert_eq!(finish(Scan::all(READ_WAYS), &mut connections[..2]), 0, "a follower has started a scan over");
+    let by_server = repeated_by_server(READ_WAYS, &mut connections[0]);
+    assert!(
+        finish(Scan::all(READ_WAYS), &mut connections[..2]) <= by_server,
+        "a follower has started a scan over"
+    );
     finish(Scan::all(&[""]), &mut connections);
 
     // This balancer changes the follower only after a scan has been taken over.
@@ -243,6 +258,7 @@ fn scans_of_a_group_survive_a_hand_over_and_a_move_of_their_key() {
 #[test]
 fn scans_pass_between_leaders_of_this_release_and_the_former_one() {
     let _serial = serial(seconds(240));
+    require!(server_name() != "redis-8.12", "a server on which the former release ends a ZSCAN");
     let mut cluster =
         Cluster::start_with(&calm(Options { library: Some(former_module()), ..Options::default() }));
     fill(&cluster);

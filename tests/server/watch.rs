@@ -75,6 +75,30 @@ fn assert_error(reply: Value, start: &str) {
 
 /// A wait that began again at each hand-over would never end here.
 #[test]
+fn a_write_that_the_module_has_never_heard_of_disturbs_only_watchers_and_caches_of_its_key() {
+    let _serial = serial(seconds(120));
+    let server_arguments = format!("--loadmodule {} types", cluster::built::other_module().display());
+    let cluster = forwarding(Options { server_arguments: Some(server_arguments.clone()), ..options(1) });
+    let gateway = ready(setup(&cluster.ports()).server_arguments(&server_arguments));
+    let (mut listener, mut cache, mut client) = (gateway.connect(), gateway.connect(), cluster.connect(0));
+    let id = listener.run("CLIENT ID").integer();
+    listener.run("SUBSCRIBE __redis__:invalidate");
+    assert!(cache.run(&format!("CLIENT TRACKING on REDIRECT {id} BCAST PREFIX config:")).is_ok());
+    // A gateway that has just begun to listen, or that stalls on a busy machine, invalidates all keys. Repeat such a run.
+    let is_exact = (0..10).any(|_| {
+        let index = end(&mut client);
+        write(&mut cache, "OTHER.FILL other 3;OTHER.DRAW other;OTHER.DRAW config:mine");
+        let changes = changes_since(&mut client, "config:*", index);
+        assert!(changes.split("; ").all(|change| change.starts_with("written config:mine")), "{changes}");
+        listener.send(&["PING", "end"]).unwrap();
+        let messages = std::iter::repeat_with(|| listener.receive().unwrap().text());
+        let heard = Vec::from_iter(messages.take_while(|message| message != "pong end"));
+        !heard.is_empty() && heard.iter().all(|message| message.ends_with("invalidate config:mine"))
+    });
+    assert!(is_exact);
+}
+
+#[test]
 fn a_watch_ends_at_its_timeout_while_the_leader_keeps_changing() {
     let _serial = serial(seconds(120));
     let (mut cluster, gateway) = with_gateway(3);

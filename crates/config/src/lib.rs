@@ -9,6 +9,7 @@ pub mod ignored_commands;
 pub mod options;
 pub mod output_limit;
 pub mod removed_commands;
+pub mod reviewed_settings;
 pub mod rewritten_config;
 pub mod saved_files;
 pub mod secret_arguments;

@@ -27,22 +27,26 @@ const FED: [(&str, &str); 2] = [
 ];
 
 /// Each command with those that a server replicates by it. `UNLINK` is not among them: see [`SETTINGS_FOR_UNLINK`].
-const IN_PLACE_OF: [(&str, &[&str]); 17] = [
+const IN_PLACE_OF: [(&str, &[&str]); 21] = [
     ("hdel", &["hexpire", "hpexpire", "hexpireat", "hpexpireat", "hgetex", "hsetex", "hgetdel"]),
     ("hpersist", &["hgetex"]),
     ("hpexpireat", &["hexpire", "hpexpire", "hexpireat", "hgetex", "hpersist"]),
     ("hset", &["hincrbyfloat"]),
     ("lmove", &["blmove"]),
+    ("lmovem", &["blmovem"]),
     ("lpop", &["blpop", "lmpop", "blmpop"]),
     ("persist", &["getex"]),
     ("pexpireat", &["expire", "pexpire", "expireat", "getex"]),
+    ("restore", &["himport"]),
     ("rpop", &["brpop", "lmpop", "blmpop"]),
     ("rpoplpush", &["brpoplpush"]),
     ("set", &["setex", "psetex", "getset", "incrbyfloat", "increx"]),
-    ("srem", &["spop"]),
+    ("spexpireat", &["sexpire", "spexpire", "sexpireat"]),
+    ("srem", &["spop", "sexpire", "spexpire", "sexpireat", "spexpireat", "saddex"]),
     ("xclaim", &["xreadgroup", "xautoclaim"]),
     ("xgroup", &["xreadgroup", "xautoclaim", "xclaim"]),
     ("zadd", &["geoadd"]),
+    ("zmove", &["bzmove"]),
     ("zpopmax", &["bzpopmax", "zmpop", "bzmpop"]),
     ("zpopmin", &["bzpopmin", "zmpop", "bzmpop"]),
 ];

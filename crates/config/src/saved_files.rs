@@ -77,10 +77,10 @@ fn without_rights(line: &[u8]) -> Vec<u8> {
     words.collect::<Vec<_>>().join(&b' ')
 }
 
-/// The rules for this module's commands that an administrator has added to users.
+/// The rules for this module's commands that an administrator has added to users and roles.
 pub fn own_rules(text: &[u8]) -> BTreeSet<String> {
     let text = String::from_utf8_lossy(text).to_lowercase();
-    let users = text.lines().filter(|line| line.starts_with("user "));
+    let users = text.lines().filter(|line| line.starts_with("user ") || line.starts_with("role "));
     let rules = users.flat_map(|line| line.split([' ', '(', ')']));
     rules.filter(|rule| rule.starts_with("+raft") || rule.starts_with("-raft")).map(str::to_string).collect()
 }

@@ -6,9 +6,9 @@
 //! classified, so this takes one lookup (two with a subcommand) and no allocation.
 
 use crate::clients::workers::takes_job;
+use crate::command_docs;
 use crate::command_names::CommandNames;
 use crate::dispatch::reviewed;
-use crate::dispatch::timeouts::{self, Unit};
 use crate::gate::{Shows, exemptions};
 use crate::replay::feed_errors::Fed;
 use crate::replay::field_expiry::lets_fields_expire;
@@ -179,12 +179,12 @@ impl Known {
 
 /// Whether the command needs the filter's slow path: commands that run or load scripts, let fields expire, or are
 /// replicated wrongly by some servers, and the flushes, which block their client since Redis 7.4. Like them, `SWAPDB`
-/// is forwarded with the address of its client.
+/// is forwarded with the address of its client. `HIMPORT` needs its client's fieldset.
 fn is_looked_for(name: &str) -> bool {
     let bytes = name.as_bytes();
     let is_replicated_wrongly = matches!(name, "move" | "copy" | "vadd");
     let is_script = scripts::is_writing(bytes) || scripts::is_read_only(bytes) || name == "function";
-    matches!(name, "flushall" | "flushdb" | "swapdb")
+    matches!(name, "flushall" | "flushdb" | "swapdb" | "himport")
         || is_script
         || is_replicated_wrongly
         || lets_fields_expire(bytes)
@@ -210,7 +210,7 @@ pub struct CommandTable {
     /// The lower-case options of `SET`.
     set_options: Vec<Box<[u8]>>,
     /// The blocking commands whose timeout has a fixed position.
-    timeouts: Vec<(String, (usize, Unit))>,
+    timeouts: Vec<(String, usize)>,
     refused: Vec<String>,
 }
 
@@ -252,7 +252,7 @@ impl CommandTable {
         }
         self.set_options = options_of("set").map(|(option, _)| option).collect();
         let with_timeout =
-            |name: String| timeouts::documented(docs.field(&name)?).map(|timeout| (name, timeout));
+            |name: String| command_docs::timeout(docs.field(&name)?).map(|timeout| (name, timeout));
         self.timeouts = self.blocking_names().into_iter().filter_map(with_timeout).collect();
     }
 
@@ -269,7 +269,7 @@ impl CommandTable {
         self.names().into_iter().filter(blocks).collect()
     }
 
-    pub fn documented_timeout(&self, name: &[u8]) -> Option<(usize, Unit)> {
+    pub fn documented_timeout(&self, name: &[u8]) -> Option<usize> {
         self.timeouts.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes())).map(|it| it.1)
     }
 
@@ -557,7 +557,7 @@ fn class_by_flags(has_flag: impl Fn(&str) -> bool) -> Class {
 /// The class of a command whose flags are not enough to classify it. Subcommands are named in full.
 fn exception(name: &str) -> Option<Class> {
     // These have no flag, but reveal the data that `FUNCTION LOAD` or `BLESS` wrote.
-    if matches!(name, "function|list" | "function|dump" | "bless|get") {
+    if matches!(name, "function|list" | "function|dump" | "bless|get" | "bless|scan") {
         return Some(Class::Read);
     }
     let container = name.split('|').next().unwrap_or(name);
@@ -771,18 +771,18 @@ mod tests {
     #[test]
     fn a_new_command_runs_only_if_it_is_a_read_a_write_a_modules_or_ignored() {
         let newer = "new.get 2 readonly\nnew.set 3 write\nnew.tool 1 module\nnewer 1 admin\nallowed 1 admin\n\
-                     acl -2 -\nacl|list 2 admin\nacl|newer 2 admin\nbless -2 -\nbless|set 3 write";
-        let table = CommandTable::parse(&reply_of(newer), "allowed bless").unwrap();
+                     acl -2 -\nacl|list 2 admin\nacl|newer 2 admin\nbackup -2 -\nbackup|start 2 admin";
+        let table = CommandTable::parse(&reply_of(newer), "allowed backup").unwrap();
         for (class, lines) in [
             (Class::Read, "new.get k"),
             (Class::Write, "new.set k v"),
             (Class::Local, "new.tool;allowed;acl list"),
-            (Class::Refused, "newer;acl newer;bless set k"),
+            (Class::Refused, "newer;acl newer;backup start"),
         ] {
             lines.split(';').for_each(|line| assert_eq!(classify(&table, line), class, "{line}"));
         }
-        assert_eq!(table.refused_names(), ["acl|newer", "bless", "newer"]);
-        assert!(reviewed::error(&[b"BLESS", b"Set", b"k"]).contains("blessing"));
+        assert_eq!(table.refused_names(), ["acl|newer", "backup", "newer"]);
+        assert!(reviewed::error(&[b"BACKUP", b"Start"]).contains("RAFT.BACKUP"));
         assert!(reviewed::error(&[b"newer"]).contains("newer than the module"));
     }
 

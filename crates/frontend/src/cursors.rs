@@ -1,4 +1,4 @@
-//! The cursors of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`, which survive a change of the server that answers.
+//! The cursors of `SCAN`, `HSCAN` and their like, which survive a change of the server that answers.
 //!
 //! A server's own cursor, the *position*, is a place in a hash table whose order differs in each process. So a client's
 //! cursor also has the *tag* of the process that has given it. A leader starts over at a foreign tag, as a scan may repeat
@@ -28,7 +28,6 @@ use redisraft_consensus::Term;
 use redisraft_model::status::Status;
 use redisraft_resp::crc16;
 use redisraft_text::number;
-use std::ops::Range;
 
 /// With these, a usual cursor of a table with 2^31 buckets has 14 digits.
 const TAG_BITS: u32 = 14;
@@ -39,6 +38,9 @@ const MISS_BITS: u32 = 6;
 const RESTART_BITS: u32 = 2;
 /// The most bits that always fit into 14 digits.
 const PADDED_BITS: u32 = 46;
+
+/// A cursor has room for so long a position beside its other fields.
+const POSITION_BITS: u32 = u64::BITS - (RESTART_BITS + MISS_BITS + TAG_BITS + 2);
 
 const MAX_MISSES: u64 = mask(MISS_BITS);
 const MAX_RESTARTS: u64 = mask(RESTART_BITS);
@@ -102,7 +104,9 @@ pub enum Step {
     Fails,
 }
 
-pub const WANDERS: &str = "this scan keeps moving between servers, and would never end: start it again, and send all its \
+pub const UNKNOWN_FORM: &str =
+    "ERR not supported: the module cannot keep this cursor valid across a change of leader";
+pub const WANDERS: &str = "ERR this scan keeps moving between servers, and would never end: start it again, and send all its \
      pages to one node";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -184,16 +188,13 @@ pub fn head(cursor: u64) -> String {
     format!("{OPENING}{}\r\n{cursor}\r\n", cursor.checked_ilog10().unwrap_or(0) + 1)
 }
 
-/// The place and the cursor of the first [`head`] in `bytes`.
-pub fn find_head(bytes: &[u8]) -> Option<(Range<usize>, u64)> {
-    (0..bytes.len()).find_map(|start| {
-        let mut lines =
-            bytes[start..].strip_prefix(OPENING.as_bytes())?.split_inclusive(|byte| *byte == b'\n');
-        let (length, digits) = (lines.next()?, lines.next()?);
-        let end = start + OPENING.len() + length.len() + digits.len();
-        let (length, digits) = (length.strip_suffix(b"\r\n")?, digits.strip_suffix(b"\r\n")?);
-        Some((start..end, number(digits).filter(|_| number(length) == Some(digits.len()))?))
-    })
+/// The position in the [`head`] of a server's reply, and the rest of that reply. Returns `None` for another kind of reply, and
+/// for a position that fits into no cursor.
+pub fn split_head(reply: &[u8]) -> Option<(u64, &[u8])> {
+    let mut lines = reply.strip_prefix(OPENING.as_bytes())?.splitn(3, |byte| *byte == b'\n');
+    let (_length, digits, rest) = (lines.next()?, lines.next()?, lines.next()?);
+    let position = number(digits.strip_suffix(b"\r")?).filter(|it| *it <= mask(POSITION_BITS))?;
+    Some((position, rest))
 }
 
 #[cfg(test)]
@@ -308,10 +309,16 @@ mod tests {
     }
 
     #[test]
-    fn a_head_is_found_only_if_it_is_whole() {
-        assert_eq!(find_head(b"\0*2\r\n$\0*2\r\n$2\r\n17\r\n*0\r\n"), Some((7..19, 17)));
-        for bytes in ["-ERR invalid cursor\r\n", "*2\r\n$2\r\n17\r", "*2\r\n$3\r\n17\r\n", ""] {
-            assert_eq!(find_head(bytes.as_bytes()), None, "{bytes}");
+    fn only_a_whole_head_with_a_short_position_is_taken() {
+        assert_eq!(split_head(b"*2\r\n$2\r\n17\r\n*0\r\n"), Some((17, &b"*0\r\n"[..])));
+        for bytes in [
+            "-ERR invalid cursor\r\n",
+            "*2\r\n$2\r\n17\r",
+            "*2\r\n$1\r\na\r\n",
+            "",
+            &head(1 << POSITION_BITS),
+        ] {
+            assert_eq!(split_head(bytes.as_bytes()), None, "{bytes}");
         }
     }
 
@@ -327,7 +334,7 @@ mod tests {
         #[test]
         fn any_number_is_taken_and_never_ends_a_scan_unread(cursor: u64, shift in 0u32..64, pads: bool) {
             prop_assert_ne!(Scanner { pads, ..follower(1) }.step(cursor >> shift), Step::Waits(0));
-            prop_assert_eq!(find_head(head(cursor >> shift).as_bytes()).map(|it| it.1), Some(cursor >> shift));
+            prop_assert_eq!(split_head(head(cursor >> shift).as_bytes()).map(|it| it.0), Some(cursor >> shift).filter(|it| it >> POSITION_BITS == 0));
         }
     }
 }

@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 pub mod clients;
+pub mod command_docs;
 mod command_names;
 pub mod command_table;
 pub mod cursors;

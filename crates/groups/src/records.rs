@@ -28,7 +28,7 @@ pub enum Record<'r> {
 pub enum Form {
     /// The reply of `GET`.
     String,
-    /// The reply of `DUMP`.
+    /// The reply of `DUMP`, with its blessing.
     Dump,
 }
 

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 /// Further deadlines are not remembered, so their expiry stays unexplained.
 const MAX_DEADLINES: usize = 1 << 24;
 
-/// A field of a hash, or `None` for the whole key.
+/// A field of a hash, a member of a set, or `None` for the whole key.
 pub type Part<'p> = Option<&'p [u8]>;
 
 /// The key, or the fields of a key, that one effect has expired.
@@ -27,9 +27,8 @@ impl<'p> Expiry<'p> {
         let parts = match Cause::of(effect.name(), effect.bytes.len())? {
             Cause::ImplicitDeletion(ImplicitDeletion::Evicted) => return None,
             Cause::ImplicitDeletion(ImplicitDeletion::Expired) => vec![None],
-            Cause::ImplicitDeletion(ImplicitDeletion::Fields) | Cause::FurtherFields => {
-                effect.arguments().skip(2).map(Some).collect()
-            }
+            Cause::ImplicitDeletion(ImplicitDeletion::Fields | ImplicitDeletion::Members)
+            | Cause::FurtherFields => effect.arguments().skip(2).map(Some).collect(),
         };
         Some(Expiry { name: (effect.database as u32, effect.argument(1)?), parts })
     }
@@ -100,6 +99,12 @@ fn timed(effect: &Effect) -> Option<(i64, Vec<Subject>)> {
         (find(pairs.end, "pxat")? + 1, pairs.step_by(2).filter_map(key).collect())
     } else if effect.is("hpexpireat") {
         (2, fields(counted(find(3, "fields")? + 1, 1)?, 1)?)
+    } else if effect.is("spexpireat") {
+        (2, fields(counted(find(3, "members")? + 1, 1)?, 1)?)
+    } else if effect.is("saddex") {
+        let members = counted(find(2, "members")? + 1, 1)?;
+        let option = (2..members.start).chain(members.end..effect.len()).find(|at| is(*at, "pxat"))?;
+        (option + 1, fields(members, 1)?)
     } else if effect.is("hsetex") {
         // The options stand before or after the fields.
         let pairs = counted(find(2, "fields")? + 1, 2)?;

@@ -121,7 +121,13 @@ impl SpoolFile {
 
     /// Begins with a copy of `file`.
     pub fn copy(&mut self, file: &FileHandle, path: &Path) -> Result<(), String> {
-        let (length, mut piece) = (file.length().map_err(failed("read", path))?, Vec::new());
+        self.copy_up_to(file, path, None)
+    }
+
+    /// As [`SpoolFile::copy`], without the bytes from `end` on.
+    pub fn copy_up_to(&mut self, file: &FileHandle, path: &Path, end: Option<u64>) -> Result<(), String> {
+        let length = end.map_or_else(|| file.length(), Ok).map_err(failed("read", path))?;
+        let mut piece = Vec::new();
         for offset in (0..length).step_by(PIECE_BYTES) {
             piece.resize(PIECE_BYTES.min((length - offset) as usize), 0);
             file.read_at(&mut piece, offset).map_err(failed("read", path))?;

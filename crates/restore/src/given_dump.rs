@@ -10,7 +10,8 @@ use redisraft_storage::log::disk::FileHandle;
 use redisraft_storage::snapshot::{GivenDump, Unusable};
 use std::path::Path;
 
-/// Examines the dump, and makes the empty `input` the second server's dump. The caller copies `file` to it.
+/// Examines the dump, and makes the empty `input` the second server's dump. The caller copies `file` to it, up to
+/// the dump's end: Redis 8.12 takes the last bytes of its file for the checksum.
 pub fn prepare(file: &FileHandle, path: &Path, input: &mut SpoolFile) -> Result<GivenDump, String> {
     let dump = GivenDump::examine(file, path).map_err(|unusable| match unusable {
         Unusable::Failed(error) => BackupError::of_dump(path, error).to_string(),

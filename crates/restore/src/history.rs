@@ -496,8 +496,8 @@ fn of_backup(node: &Restorer, path: &Path, spool: &mut SpoolFile) -> Result<Past
         return Err(format!("{} is not a file", path.display()));
     }
     let dump = Dump::open(&SystemDisk, path.into())?;
-    let GivenDump { label, notes, .. } = given_dump::prepare(&dump.file, path, spool)?;
-    spool.copy(&dump.file, path)?;
+    let GivenDump { label, notes, end } = given_dump::prepare(&dump.file, path, spool)?;
+    spool.copy_up_to(&dump.file, path, end)?;
     let (label, written) = label.unzip();
     let origin = match label {
         Some(label) if label.cluster_id == node.bridge.status().cluster_id => {

@@ -24,6 +24,7 @@ use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_time_series};
 use redisraft_frontend::replay::modules::MODULE_TYPE;
 use redisraft_frontend::slots::Slots;
 use redisraft_model::bridge::{Answer, Bridge, RequestId, ToNode};
+use redisraft_model::dataset::blessing;
 use redisraft_model::server::capabilities::{Capabilities, Lack, Transfer};
 use redisraft_model::server::version::Server;
 use redisraft_model::shared_config::CheckedRights;
@@ -595,7 +596,7 @@ impl Comparison {
 
     /// Adds a key of the past to the counts of the plan. `verdict` is the result of the leader's comparison.
     pub fn count(&mut self, Record { database, key, value, .. }: &Record, memory: u64, verdict: u8) {
-        self.difference.has_module_values |= value[0] == MODULE_TYPE;
+        self.difference.has_module_values |= blessing::split(value).0[0] == MODULE_TYPE;
         if verdict != SAME && is_time_series(value) {
             self.difference.time_series.add(*database, key, 0, 0);
         }

@@ -27,7 +27,8 @@ const OWN_PREFIX: &[u8] = b"__raft_";
 /// A plan names at most this many kinds of commands, and this many authors.
 const MAX_NAMED: usize = 8;
 /// The commands that move data from one key to another.
-const MOVES: [&str; 7] = ["rename", "renamenx", "move", "lmove", "rpoplpush", "smove", "swapdb"];
+const MOVES: [&str; 10] =
+    ["rename", "renamenx", "move", "lmove", "lmovem", "rpoplpush", "smove", "zmove", "zmovemember", "swapdb"];
 const MOVE_WARNING: &str = "WARNING: the mistake has moved data between keys, and each key is restored by itself. If \
     only the source is kept, the moved data is lost; if only the target is kept, both keys have it.";
 

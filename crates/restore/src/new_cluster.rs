@@ -14,9 +14,11 @@ use redisraft_backup::{BackupError, Catalog, Folder, Moment, Past, utc};
 use redisraft_model::bridge::Restored;
 use redisraft_model::records::restore_point::{PointName, RestorePoint};
 use redisraft_model::settings::Settings;
+use redisraft_model::shared_config::roles;
 use redisraft_model::shared_config::{Change, State, rules};
 use redisraft_storage::log::Kind;
 use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
+use redisraft_storage::snapshot::GivenDump;
 use redisraft_storage::snapshot::split_config;
 use redisraft_text::{check_path_length, echo, number};
 use std::fs::{self, File};
@@ -136,7 +138,13 @@ impl Request {
         let settings = Some(&mut shared).filter(|shared| shared.is_on() && self.from.restores_users);
         let memory = maxmemory::fit(dump.footprint, &self.memory, settings, self.from.force)?;
         let (config, users) = match (shared.is_on(), self.from.restores_users) {
-            (true, true) => (shared.encode(), format!("{}, and the shared settings", shared.users.len())),
+            (true, true) => (
+                shared.encode(),
+                format!(
+                    "{}, and the shared settings",
+                    shared.users.keys().filter(|name| roles::role_of(name).is_none()).count()
+                ),
+            ),
             (true, false) => (Vec::new(), "those of this node".into()),
             (false, _) => (Vec::new(), "those of this node, as the backups have none".into()),
         };
@@ -198,17 +206,25 @@ fn check_login(shared: &State, settings: &Settings) -> Result<(), String> {
 }
 
 /// Begins the `input` with a verified dump, and returns the users and settings in that dump.
-fn write_dump(dump: &FileHandle, path: &Path, input: &mut SpoolFile) -> Result<State, String> {
+fn write_dump(
+    dump: &FileHandle,
+    path: &Path,
+    end: Option<u64>,
+    input: &mut SpoolFile,
+) -> Result<State, String> {
     let (config, _) = File::open(path).and_then(split_config).map_err(failed("read", path))?;
     let mut shared = State::default();
     shared.advance(Change::decode(&config));
-    input.copy(dump, path).map(|()| shared)
+    input.copy_up_to(dump, path, end).map(|()| shared)
 }
 
 fn write_single_dump(path: &Path, input: &mut SpoolFile) -> Result<(State, Vec<String>), String> {
     let dump = SystemDisk.open(path, Mode::Read).map_err(failed("open", path))?;
-    let notes = crate::given_dump::prepare(&dump, path, input)?.notes;
-    Ok((write_dump(&dump, path, input)?, vec![format!("from: {path:?}, without any later write{notes}")]))
+    let GivenDump { end, notes, .. } = crate::given_dump::prepare(&dump, path, input)?;
+    Ok((
+        write_dump(&dump, path, end, input)?,
+        vec![format!("from: {path:?}, without any later write{notes}")],
+    ))
 }
 
 /// Writes the dataset of the wanted moment to `input`. Returns that moment's users and settings, and lines that
@@ -233,7 +249,7 @@ pub(super) fn write_backups(
             Some(last_whole) => format!("{error}, or {}", way_on(last_whole)),
             None => error.to_string(),
         })?;
-    let mut shared = write_dump(&dump, &backup.path, input)?;
+    let mut shared = write_dump(&dump, &backup.path, None, input)?;
     for (last_whole, entry) in (backup.index..).zip(entries) {
         observer(Progress::Reading { done: last_whole - backup.index, total: index - backup.index })?;
         let entry =

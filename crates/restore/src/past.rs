@@ -15,6 +15,7 @@ use crate::stage::{SEAL_KEY, is_kept, seal};
 use redisraft_frontend::keyspace::{Cursor, Scan};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{self, Map};
+use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_resp::{Reply, ReplyEnd, encode_command, info_databases, info_field, parse_long_reply};
 use redisraft_storage::snapshot::{VALKEY_STREAM, plain_compression};
 use std::fs::{self, File};
@@ -31,6 +32,9 @@ pub const PAST_FILE: &str = "appendonly.aof";
 /// The name of the dump that the server saves, and that it loads if there is no [`PAST_FILE`].
 pub const DUMP_FILE: &str = "dump.rdb";
 const LOG_FILE: &str = "log";
+/// A server that has this setting needs this value. Valkey 9.2 would otherwise leave out of its log why it has refused a
+/// command, which `failures.rs` reads there. The log lies beside the data in the private directory.
+const SHOWS_ERRORS: [&str; 2] = ["hide-user-data-from-log", "no"];
 /// The settings that the second server needs to be like this one.
 pub const COPIED_SETTINGS: &[&str] = &[
     // Without these it may not start, or not load a dump.
@@ -39,10 +43,12 @@ pub const COPIED_SETTINGS: &[&str] = &[
     "extended-redis-compatibility",
     "rdb-version-check",
     "databases",
+    SHOWS_ERRORS[0],
     // These decide what a command of the log does, or how a value is encoded.
     "rdbcompression",
     "proto-max-bulk-len",
     "hash-max-listpack-*",
+    "hash-*-template-*",
     "set-max-*",
     "zset-max-listpack-*",
     "list-max-listpack-size",
@@ -111,7 +117,12 @@ impl Recipe {
     }
 
     /// A recipe that runs the server at the absolute `path`, for a process that is not a server itself.
-    pub fn of_program(path: PathBuf, lines: Vec<Vec<Vec<u8>>>) -> Recipe {
+    pub fn of_program(path: PathBuf, mut lines: Vec<Vec<Vec<u8>>>) -> Recipe {
+        // Only Valkey hides by default. A program that does not run is reported at its start.
+        let version = Command::new(&path).arg("--version").output();
+        if version.is_ok_and(|it| it.stdout.starts_with(b"Valkey")) {
+            lines.push(SHOWS_ERRORS.map(Vec::from).into());
+        }
         Recipe { lines, program: Program::File(path), skips_errors: false }
     }
 
@@ -120,9 +131,11 @@ impl Recipe {
         let line = |words: &Vec<Vec<u8>>| words.iter().map(quoted).collect::<Vec<_>>().join(" ") + "\n";
         let wanted = self.lines.iter().rfind(|words| words[0] == b"rdbcompression").and_then(|it| it.get(1));
         let wanted = String::from_utf8_lossy(wanted.map_or(&[], Vec::as_slice)).to_ascii_lowercase();
+        let may_hide = self.lines.iter().any(|words| words[0] == SHOWS_ERRORS[0].as_bytes());
         format!(
-            "{}{OWN_SETTINGS}rdbcompression {}\nappendonly {}\n",
+            "{}{}{OWN_SETTINGS}rdbcompression {}\nappendonly {}\n",
             self.lines.iter().map(line).collect::<String>(),
+            if may_hide { SHOWS_ERRORS.join(" ") + "\n" } else { String::new() },
             plain_compression(&wanted),
             if has_commands { "yes" } else { "no" }
         )
@@ -207,7 +220,8 @@ pub struct PastServer(Box<dyn Stream>);
 
 /// Why the server has ended, by the end of its log and the first bytes of its input.
 fn explain(log: &str, magic: &[u8]) -> String {
-    let is_unknown = log.contains("Bad file format") || log.contains("Wrong signature");
+    let is_unknown =
+        ["Bad file format", "Wrong signature", "RDB stream envelope"].iter().any(|it| log.contains(it));
     if is_unknown && magic.starts_with(VALKEY_STREAM) {
         return "the dump is compressed by Valkey's rdbcompression, which this node's server cannot read: let the \
                 Valkey that wrote it SAVE with rdbcompression yes"
@@ -278,14 +292,22 @@ pub fn loaded(home: &Path) -> Option<(u64, u64)> {
     number("loading_loaded_bytes").zip(number("loading_total_bytes"))
 }
 
+fn has_failed(error: io::Error) -> String {
+    format!("the server that holds the past has failed: {error}")
+}
+
 impl PastServer {
     pub fn new(stream: Box<dyn Stream>) -> PastServer {
         PastServer(stream)
     }
 
     pub(super) fn pipeline(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, String> {
-        pipeline(&mut self.0, commands)
-            .map_err(|error| format!("the server that holds the past has failed: {error}"))
+        pipeline(&mut self.0, commands).map_err(has_failed)
+    }
+
+    /// Like [`PastServer::pipeline`], but an error is a reply.
+    pub(super) fn pipeline_with_errors(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, String> {
+        pipeline_with_errors(&mut self.0, commands).map_err(has_failed)
     }
 
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, String> {
@@ -389,6 +411,7 @@ impl PastServer {
         let mut rest = keys.iter().zip(sizes.iter().map(|size| size.number::<u64>().unwrap_or(0))).peekable();
         // The visitor also learns that no key has matched, so that it can end a long search.
         visit(&[])?;
+        let has_blessed = blessing::may_be_any(&self.pipeline_with_errors(&[blessing::ANY.to_vec()])?[0]);
         while rest.peek().is_some() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             while let Some((key, size)) = rest.next_if(|_| bytes < BATCH_BYTES) {
@@ -397,7 +420,16 @@ impl PastServer {
             }
             let questions =
                 batch.iter().flat_map(|(key, _)| [vec![&b"DUMP"[..], key], vec![b"PEXPIRETIME", key]]);
-            let answers = self.pipeline(&questions.collect::<Vec<_>>())?;
+            let questions: Vec<_> = questions.collect();
+            // These come first, so that a key which has expired for them has no dump either.
+            let asked = batch.iter().filter(|_| has_blessed).map(|(key, _)| blessing::question(key).to_vec());
+            let blessings = self.pipeline_with_errors(&asked.collect::<Vec<_>>())?;
+            let mut answers = self.pipeline(&questions)?;
+            for (reply, [dump, _]) in blessings.iter().zip(answers.as_chunks_mut().0) {
+                if let Reply::Bulk(dump) = dump {
+                    *dump = Blessing::of(reply).before_if_set(std::mem::take(dump));
+                }
+            }
             // A key may have expired meanwhile.
             let found =
                 batch.iter().zip(answers.as_chunks().0).filter(|(_, [_, expiry])| *expiry != NO_SUCH_KEY);
@@ -429,6 +461,11 @@ fn when_loaded(stream: UnixStream) -> io::Result<UnixStream> {
 
 /// Sends all commands, and then reads their replies. An error reply is an `Err`.
 fn pipeline(stream: &mut impl Stream, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
+    let replies = pipeline_with_errors(stream, commands)?.into_iter();
+    replies.map(|reply| reply.into_result().map_err(io::Error::other)).collect()
+}
+
+fn pipeline_with_errors(stream: &mut impl Stream, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
     let mut output = Vec::new();
     commands.iter().for_each(|command| encode_command(&mut output, command));
     stream.write_all(&output)?;
@@ -439,7 +476,7 @@ fn pipeline(stream: &mut impl Stream, commands: &[Vec<&[u8]>]) -> io::Result<Vec
         if end.find(&input[start..]).map_err(io::Error::other)?.is_some() {
             let parsed = parse_long_reply(&input[start..]).map_err(io::Error::other)?;
             let (reply, length) = parsed.ok_or(io::ErrorKind::InvalidData)?;
-            replies.push(reply.into_result().map_err(io::Error::other)?);
+            replies.push(reply);
             (start, end) = (start + length, ReplyEnd::default());
             continue;
         }

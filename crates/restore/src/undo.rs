@@ -38,7 +38,9 @@ fn sift(payload: &[u8], id: &str, spares: &[u32]) -> (Vec<u8>, Option<Receipt>) 
             kept.truncate(transaction.1);
             return (kept, Some(receipt));
         }
-        if !(effect.is("restore") && spares.iter().any(|spare| u64::from(*spare) == effect.database)) {
+        if !((effect.is("restore") || effect.is("bless"))
+            && spares.iter().any(|spare| u64::from(*spare) == effect.database))
+        {
             kept.extend_from_slice(effect.bytes);
         }
     }

@@ -105,7 +105,8 @@ const ODD_RESTORE: &str =
 pub const SHORT_LIFE_MS: u64 = 3;
 
 /// Commands whose documentation does not tell what they take. `|` stands between alternatives.
-const TEMPLATES: [(&str, &str); 8] = [
+const TEMPLATES: [(&str, &str); 9] = [
+    ("himport|set", "HIMPORT SET hash:0|hash:2|hash:9|string:0 pair 1|x 2"),
     ("vadd", "VADD vectorset:0|vectorset:1|vectorset:9 VALUES 2 1|3 0|2 a|b|n"),
     ("vrem", "VREM vectorset:0|vectorset:1 a|b"),
     ("vsetattr", "VSETATTR vectorset:0|vectorset:1 a|b {\"b\":2}|{\"c\":3}"),

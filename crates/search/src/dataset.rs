@@ -18,7 +18,10 @@ pub const KEYS: &str = "SET string:0 10;SET string:1 10 PX 9000000;SET string:2 
     GEOADD geo:0 13.3 38.1 a 15.1 37.5 b;GEOADD geo:1 13.3 38.1 c;GEOADD geo:2 15.1 37.5 n;PFADD hyperloglog:0 a b c;\
     PFADD hyperloglog:1 a;PFADD hyperloglog:2 x y;VADD vectorset:0 VALUES 2 1 0 a;VADD vectorset:0 VALUES 2 0 1 b;\
     VADD vectorset:1 VALUES 2 1 1 a;ARSET array:0 0 a b c;ARSET array:1 5 a;ARSET array:2 0 x;PEXPIRE list:1 9000000;\
-    PEXPIRE set:1 9000000;PEXPIRE zset:1 9000000;PEXPIRE hash:1 9000000;PEXPIRE stream:1 9000000";
+    PEXPIRE set:1 9000000;PEXPIRE zset:1 9000000;PEXPIRE hash:1 9000000;PEXPIRE stream:1 9000000;\
+    SPEXPIRE set:0 9000000 MEMBERS 1 b;BLESS SET string:0 NO-EVICT;BLESS SET list:0 NO-EVICT;BLESS SET zset:0 NO-EVICT;\
+    HIMPORT PREPARE pair a b;PHSET pathhash:0 a FIELDS 2 a 1 b 2;PHSET pathhash:0 ab FIELDS 1 a 1;\
+    PHSET pathhash:1 b FIELDS 1 n 1;PHSET pathhash:2 c FIELDS 1 a 1";
 
 /// Commands are separated by `;`, and words by a blank.
 pub fn commands_of(lines: &str) -> Vec<Words> {

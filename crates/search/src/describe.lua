@@ -48,7 +48,14 @@ end
 local describe = {
     string = function(key) return redis.call('GET', key) end,
     list = function(key) return text(redis.call('LRANGE', key, 0, -1)) end,
-    set = function(key) return sorted(redis.call('SMEMBERS', key)) end,
+    set = function(key)
+        local members = redis.call('SMEMBERS', key)
+        for i, member in ipairs(members) do
+            local ends = redis.pcall('SPEXPIRETIME', key, 'MEMBERS', 1, member)
+            members[i] = member .. ((ends.err or ends[1] == -1) and '' or '@' .. text(ends))
+        end
+        return sorted(members)
+    end,
     zset = function(key) return text(redis.call('ZRANGE', key, 0, -1, 'WITHSCORES')) end,
     hash = function(key)
         local names, parts = redis.call('HKEYS', key), {}
@@ -81,6 +88,8 @@ for database = 0, ARGV[2] - 1 do
         local kind = redis.call('TYPE', key).ok
         local value = (describe[kind] or function(key) return redis.call('DUMP', key) end)(key)
         local ends = redis.call('PEXPIRETIME', key)
+        local blessing = redis.pcall('BLESS', 'GET', key)
+        if blessing[1] then kind = 'blessed ' .. kind end
         table.insert(lines, database .. ' ' .. key .. ' ' .. kind .. ' ' .. value .. ' until ' .. ends)
     end
 end

@@ -82,6 +82,13 @@ impl Deck {
     }
 }
 
+/// A plain Redis since 8.4 replies twice to a `SET` with `GET` and a malformed digest. The module gives the error alone.
+pub fn is_answered_twice(call: &[Vec<u8>]) -> bool {
+    let options = call.get(3..).filter(|_| call[0].eq_ignore_ascii_case(b"set")).unwrap_or_default();
+    options.iter().any(|word| word == b"GET")
+        && options.windows(2).any(|pair| pair[0].starts_with(b"IFD") && pair[1].len() != 16)
+}
+
 impl Trial {
     fn respell(&mut self, old: &[u8], option: &str) {
         let commands = self.setup.iter_mut().chain(self.calls.iter_mut().map(|(_, call)| call));
@@ -100,11 +107,7 @@ impl Trial {
                 b"xreadgroup" => has("CLAIM"),
                 // A plain server loses this key, or crashes. The module keeps it.
                 b"restore" => has(&i64::MAX.to_string()),
-                // A plain Redis 8.8 replies twice to this.
-                b"set" => {
-                    has("GET")
-                        && call[3..].windows(2).any(|pair| pair[0].starts_with(b"IFD") && pair[1].len() != 16)
-                }
+                b"set" => is_answered_twice(call),
                 // A plain Valkey 9.0 may garble its reply for a key of another type.
                 b"hpersist" => self.setup.iter().any(|command| {
                     command.contains(&call[1]) && !command[0].starts_with(b"H") && command[0] != b"PEXPIRE"

@@ -145,6 +145,7 @@ fn results(words: &[&[u8]]) {
         Plan::TrimsBelow(at) | Plan::LivesTooLong(at) => vec![at],
         Plan::StoresWeighted(places) | Plan::Omits(places) => places,
         Plan::SetsIf(condition) => [condition.words, vec![condition.operand]].concat(),
+        Plan::Imports => vec![redisraft_frontend::replay::fieldsets::NAME],
         Plan::Trims { min_id, .. } => min_id.into_iter().collect(),
         Plan::ChangesFields { fields, .. } => fields,
         Plan::RemovesMembers | Plan::GrowsString | Plan::AlwaysReplicated | Plan::Refused(_) => Vec::new(),

@@ -14,8 +14,11 @@ use redisraft_frontend::shared_config::{
 };
 use redisraft_model::bridge::{AdminRequest, Answer, RequestId, ToNode};
 use redisraft_model::server::version::Server as Release;
-use redisraft_model::shared_config::{Asker, Change, CheckedRights, Edit, FromServer, Scope, ToServer, Word};
+use redisraft_model::shared_config::{
+    Asker, Change, CheckedRights, Edit, FromServer, Scope, ToServer, Word, roles,
+};
 use redisraft_model::time::clock;
+use redisraft_resp::Reply;
 use std::cell::{Ref, RefCell};
 use std::ffi::CStr;
 use std::time::Duration;
@@ -50,14 +53,20 @@ fn bytes<'w>(command: &[&'w Str]) -> Vec<&'w [u8]> {
     command.iter().map(|word| word.bytes()).collect()
 }
 
-/// The words behind `user` in the lines of the server's files.
+/// The words of the users and roles in the server's files. Each line begins with the name of its record.
 fn user_lines(server: &ThisServer) -> Vec<Vec<Word>> {
     let file = server.setting("aclfile").and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
-    let words = |line: &[u8]| line.trim_ascii().split(|byte| *byte == b' ').skip(1).map(Word::from).collect();
+    let words = |line: &[u8]| line.trim_ascii().split(|byte| *byte == b' ').map(Word::from).collect();
     let configured = config_file::path(server.ctx).map_or(Vec::new(), |path| config_file::lines(&path));
-    let configured = configured.iter().filter(|line| line.name == "user");
-    let configured = configured.map(|line| line.words().into_iter().map(Word::from).collect());
-    file.split(|byte| *byte == b'\n').map(words).chain(configured).collect()
+    let configured = configured
+        .into_iter()
+        .map(|line| [line.name.clone()].into_iter().chain(line.words()).map(Word::from).collect());
+    let record = |words: Vec<Word>| match &words[..] {
+        [kind, rest @ ..] if kind == b"user" => Some(rest.to_vec()),
+        [kind, role, rules @ ..] if kind == b"role" => Some([&[roles::record_of(role)], rules].concat()),
+        _ => None,
+    };
+    file.split(|byte| *byte == b'\n').map(words).chain(configured).filter_map(record).collect()
 }
 
 fn unshared() -> Local {
@@ -250,7 +259,11 @@ impl Sharing {
             || self.edit(&ThisServer { ctx, state }, command).map_err(|reason| format!("ERR {reason}")),
             Err,
         );
-        let reply = if command[1].is("deluser") { replies::count } else { replies::plain };
+        let reply = if command[1].is("deluser") || command[1].is("delrole") {
+            replies::count
+        } else {
+            replies::plain
+        };
         let user = ctx.user_name().map(|name| name.bytes().to_vec());
         let words = command.iter().map(|word| OwnedStr::new(word.bytes())).collect();
         (3..=command.len()).for_each(|position| ctx.redact(position));
@@ -282,7 +295,10 @@ impl Sharing {
 
     fn edit(&self, server: &ThisServer, command: &[&Str]) -> Result<Edit, String> {
         if !command[1].is("load") {
-            let is_new = |name: &[u8]| User::named(OwnedStr::new(name)).is_none();
+            let is_new = |name: &[u8]| match roles::role_of(name) {
+                Some(role) => server.call(0, &[b"ACL", b"GETROLE", role]) == Ok(Reply::Nil),
+                None => User::named(OwnedStr::new(name)).is_none(),
+            };
             let edit = shared_config::edit(&bytes(command), opens_channels(server), is_new)?;
             let shared = |name: &str| self.local.borrow().state().settings.get(name).cloned();
             mistakes::check(&edit.items.settings, |name| shared(name).or_else(|| server.setting(name)))?;

@@ -2,6 +2,7 @@
 
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::{Ctx, How, OwnedStr, evictions};
+use redisraft_frontend::command_table::Class;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_resp::Reply;
 use std::ffi::CStr;
@@ -29,6 +30,14 @@ impl Commands for ThisServer<'_> {
         let reply = self.run(database, How::PLAIN, words);
         self.state.serving.in_own_call.set(outer);
         reply
+    }
+
+    fn has_roles(&self) -> bool {
+        self.state.serving.table.borrow().classify(b"acl", Some(b"roles"), 2) != Class::Unknown
+    }
+
+    fn has_blessings(&self) -> bool {
+        self.has_command("bless")
     }
 }
 

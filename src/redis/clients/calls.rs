@@ -68,7 +68,7 @@ fn call_as<'c>(
     let name = command[0].c_str().ok_or("ERR unknown command")?;
     let known = state.look_up(command);
     let care = known.care.with(command.iter().skip(2).map(|word| word.bytes()))?;
-    if known.is_script || known.is_foreign {
+    if known.is_script || known.is_foreign || command[0].is("himport") {
         slots::begins(ctx, state, command);
     }
     let elsewhere_since = (!state.gate.is_open()).then(Instant::now);

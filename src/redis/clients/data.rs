@@ -7,8 +7,8 @@
 use crate::redis::acl;
 use crate::redis::clients::keys::with_keys;
 use crate::redis::clients::{
-    Serving, blocking, calls, description, facts, foreign, forwarding, lone_multi, once, redirect, registry,
-    slots, tracking, transactions, wait, watchers, wind_down,
+    Serving, blocking, calls, description, facts, fieldsets, foreign, forwarding, lone_multi, once, redirect,
+    registry, slots, tracking, transactions, wait, watchers, wind_down,
 };
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
@@ -67,6 +67,15 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: wait::At
     if state.clients.get(ctx.client_id()).is_closing {
         return ctx.reply_error(NO_LEADER); // never sent: the connection is closing
     }
+    if let Some((at, packed)) = fieldsets::packed(state, ctx.client_id(), words) {
+        let mut words = words.to_vec();
+        words[at] = &packed;
+        return run_packed(ctx, state, &words, attempt);
+    }
+    run_packed(ctx, state, words, attempt)
+}
+
+fn run_packed(ctx: &Ctx, state: &'static Serving, words: &[&Str], attempt: wait::Attempt) -> Done {
     let command = &words[1..];
     let known = state.look_up(command);
     if let Some(result) = transactions::answer_aborted(ctx, state, command, known.class, attempt) {

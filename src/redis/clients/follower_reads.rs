@@ -134,7 +134,10 @@ impl FollowerReads {
         let (databases, database) = (Databases::new(ctx, functions), ctx.selected_database());
         let value = |key: &Str| {
             let open = databases.key(database as u32, key.bytes())?.open()?;
-            Some(Value { time_to_live_ms: open.time_to_live_ms(), is_hash: open.shape().kind == Kind::Hash })
+            Some(Value {
+                time_to_live_ms: open.time_to_live_ms(),
+                has_fields: matches!(open.shape().kind, Kind::Hash | Kind::Set),
+            })
         };
         let keys = match known.keys(command.len()) {
             Some(positions) => positions.map(|at| command[at]).collect(),

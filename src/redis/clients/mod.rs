@@ -6,6 +6,7 @@ pub mod data;
 pub mod description;
 pub mod effect;
 mod facts;
+pub mod fieldsets;
 pub mod follower_reads;
 pub mod foreign;
 pub mod forwarding;
@@ -45,6 +46,7 @@ use redisraft_frontend::clients::reserved_connections::ReservedConnections;
 use redisraft_frontend::command_table::{CommandTable, Known};
 use redisraft_frontend::dispatch::Admits;
 use redisraft_frontend::forwarding::Forwarding;
+use redisraft_frontend::replay::fieldsets::Fieldsets;
 use redisraft_frontend::roles::Roles;
 use redisraft_frontend::shared_config::logins::Logins;
 use redisraft_model::bridge::Bridge;
@@ -82,6 +84,7 @@ pub struct Serving {
     pub blocking: blocking::Blocking,
     idle: idle::Idle,
     pub pause: pause::Pause,
+    pub fieldsets: RefCell<Fieldsets>,
     pub foreign: foreign::Foreign,
     pub module_writes: module_writes::ModuleWrites,
     pub long_replies: long_replies::LongReplies,
@@ -144,6 +147,7 @@ impl Serving {
             blocking: Default::default(),
             idle: Default::default(),
             pause: Default::default(),
+            fieldsets: Default::default(),
             foreign: Default::default(),
             module_writes: Default::default(),
             long_replies: Default::default(),
@@ -220,6 +224,7 @@ impl Serving {
         self.clients.forget(client);
         self.reserved_connections.forget(client);
         self.description.forget(client);
+        self.fieldsets.borrow_mut().forget(client);
         self.gateway.iter().for_each(|subscribers| subscribers.forget(client));
         self.logins.borrow_mut().forget(client);
         self.reports.forget(client);

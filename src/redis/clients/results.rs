@@ -4,8 +4,10 @@
 
 use crate::redis::sys::api::{CallReply, Ctx, How, OwnedStr, Str};
 use redisraft_frontend::replay::conditions::Condition;
+use redisraft_frontend::replay::fieldsets;
 use redisraft_frontend::replay::results::{Field, LONGEST_LIFE_MS, Plan, field_effects, removed};
 use redisraft_frontend::replay::trim_bounds;
+use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_resp::{Part, Reply, parse_part};
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};
@@ -113,6 +115,17 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
         }),
         Plan::Omits(words) => without(&words),
         Plan::LivesTooLong(at) => with_word(at, LONGEST_LIFE_MS.to_string()),
+        // The dry run answers only with a refusal. The user needs no right to scripts.
+        Plan::Imports => ctx.call_as(How { is_dry_run: true, ..how }, name, &command[1..]).or_else(|| {
+            let words = Vec::from_iter(command.iter().map(|word| word.bytes()));
+            let fields = fieldsets::unpacked(|at| words.get(at).copied())?;
+            let count = fields.len().to_string();
+            let start = [b"EVAL", fieldsets::SCRIPT.as_bytes(), b"1", words[2], count.as_bytes()];
+            ctx.call_words(
+                How { as_user: false, ..how },
+                &[&start, &fields[..], &words[fieldsets::NAME + 1..]].concat(),
+            )
+        }),
         Plan::Refused(_) => unreachable!("the caller gives the error"),
     }
 }
@@ -182,6 +195,11 @@ fn replicate_stored(ctx: &Ctx, key: &[u8], is_list: bool) {
             }
         };
         if values.is_empty() {
+            // The command has kept the blessing of the former value, and the `DEL` has not.
+            let blessing = (start > 0).then(|| ask(ctx, &blessing::question(key))).flatten();
+            if blessing.is_some_and(|reply| Blessing::of(&reply.to_reply()) == Blessing::Set) {
+                replicate(ctx, &Blessing::Set.command(key));
+            }
             return;
         }
         let words = [name.as_bytes(), key].into_iter().chain(values.iter().map(Vec::as_slice));

@@ -7,13 +7,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
 struct Loaded {
-    peers: Option<Lifetimes>,
-    clients: Option<Lifetimes>,
+    peers: Vec<Lifetimes>,
+    clients: Vec<Lifetimes>,
     /// The last warning.
     last_warning: Option<String>,
 }
 
-static LOADED: Mutex<Loaded> = Mutex::new(Loaded { peers: None, clients: None, last_warning: None });
+static LOADED: Mutex<Loaded> =
+    Mutex::new(Loaded { peers: Vec::new(), clients: Vec::new(), last_warning: None });
 
 fn loaded() -> MutexGuard<'static, Loaded> {
     // A panic cannot leave the value half changed: each change is one assignment.
@@ -24,9 +25,9 @@ pub fn now() -> u64 {
     UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }
 
-/// These files were just loaded for `audience`, or it is shown no certificate.
-pub fn note(audience: Audience, files: Option<&TlsFiles>) {
-    let lifetimes = files.map(|files| Lifetimes::read(files, now()));
+/// These files were just loaded for `audience`, which may be shown the certificate of any of them.
+pub fn note<'f>(audience: Audience, files: impl IntoIterator<Item = &'f TlsFiles>) {
+    let lifetimes = files.into_iter().map(|files| Lifetimes::read(files, now())).collect();
     match audience {
         Audience::Peers => loaded().peers = lifetimes,
         Audience::Clients => loaded().clients = lifetimes,
@@ -34,21 +35,21 @@ pub fn note(audience: Audience, files: Option<&TlsFiles>) {
 }
 
 pub fn has_any_for_clients() -> bool {
-    loaded().clients.is_some()
+    !loaded().clients.is_empty()
 }
 
 /// Whether a certificate that these files need is outside its dates.
 pub fn are_out_of_date(files: &TlsFiles) -> bool {
     let now = now();
-    list(Audience::Peers, &Lifetimes::read(files, now), now).iter().any(|it| it.validity(now).is_invalid())
+    list(Audience::Peers, &[Lifetimes::read(files, now)], now).iter().any(|it| it.validity(now).is_invalid())
 }
 
 /// Publishes the dates, and logs what has changed for the worse or the better.
 pub fn review(bridge: &Bridge) {
     let (mut loaded, now) = (loaded(), now());
     let both = [(Audience::Peers, &loaded.peers), (Audience::Clients, &loaded.clients)];
-    let listed = both.iter().filter_map(|(audience, it)| Some(list(*audience, it.as_ref()?, now)));
-    let preflight = Preflight { certificates: listed.flatten().collect(), ..Preflight::default() };
+    let listed = both.iter().flat_map(|(audience, all)| list(*audience, all, now));
+    let preflight = Preflight { certificates: listed.collect(), ..Preflight::default() };
     let validity = preflight.validity(now);
     bridge.findings.set_certificates(&preflight.certificates);
     bridge.findings.set_ineligibility(Ineligibility::Certificate, validity.is_invalid());
@@ -65,17 +66,17 @@ pub fn review(bridge: &Bridge) {
 }
 
 /// The one of each part that needs attention first.
-fn list(audience: Audience, lifetimes: &Lifetimes, now: u64) -> Vec<Certificate> {
-    let running: Vec<Lifetime> =
-        lifetimes.other_authorities.iter().filter(|it| it.end >= now).copied().collect();
+fn list(audience: Audience, lifetimes: &[Lifetimes], now: u64) -> Vec<Certificate> {
+    let all = |part: fn(&Lifetimes) -> &[Lifetime]| Vec::from_iter(lifetimes.iter().flat_map(part).copied());
+    let running = all(|it| &it.other_authorities).into_iter().filter(|it| it.end >= now).collect();
     let parts = [
-        (Part::Own, lifetimes.own.as_slice()),
-        (Part::Client, lifetimes.client.as_slice()),
-        (Part::Chain, &lifetimes.chain),
-        (Part::Authority, &lifetimes.authorities),
-        (Part::OtherAuthority, &running),
+        (Part::Own, all(|it| it.own.as_slice())),
+        (Part::Client, all(|it| it.client.as_slice())),
+        (Part::Chain, all(|it| &it.chain)),
+        (Part::Authority, all(|it| &it.authorities)),
+        (Part::OtherAuthority, running),
     ];
-    let weakest = |(part, all): (Part, &[Lifetime])| {
+    let weakest = |(part, all): (Part, Vec<Lifetime>)| {
         let certificates =
             all.iter().map(|&Lifetime { start, end }| Certificate { audience, part, start, end });
         Preflight { certificates: certificates.collect(), ..Preflight::default() }

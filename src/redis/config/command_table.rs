@@ -4,12 +4,14 @@ use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::command_flags;
 use redisraft_config::ignored_commands;
 use redisraft_frontend::command_table::{CommandTable, renamed};
+use redisraft_model::effects::keys;
 use redisraft_model::settings::Settings;
 
 pub fn read(ctx: &Ctx, settings: &Settings) -> Result<CommandTable, String> {
     // A gateway ignores no commands, because ignored commands would run on its empty dataset.
     let ignored = ignored_commands::listed(if settings.gateway { "" } else { &settings.ignored_commands });
     let mut commands = ctx.call(&["COMMAND"])?.to_reply();
+    keys::learn(&commands);
     command_flags::complete(&mut commands)?;
     let mut table = CommandTable::parse(&commands, &ignored).map_err(|error| error.to_string())?;
     let blocking = table.blocking_names();

@@ -3,9 +3,10 @@
 use crate::redis::config::{descriptors, module_settings, removed};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::notifications;
+use crate::redis::sys::probes;
 use crate::redis::sys::process::{crash, signals};
-use redisraft_config::output_limit;
 use redisraft_config::server_defaults::is_default;
+use redisraft_config::{output_limit, reviewed_settings};
 use redisraft_frontend::gateways::{SHUTDOWN_SETTINGS, member_settings, without_save};
 use redisraft_model::server::version::Kind;
 use redisraft_storage::snapshot::plain_compression;
@@ -102,6 +103,13 @@ pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str
     let listening = listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START));
     let threads = has_threads().then_some(WITH_THREADS);
     OWNED.iter().copied().chain(threads).chain(listening).chain(removed::owned_settings())
+}
+
+/// Reports the settings among those that a user has given which are newer than the module. Only an unchecked server has any.
+pub fn report_unreviewed<'n>(is_checked: bool, given: impl Iterator<Item = &'n str>) {
+    if let Some(warning) = (!is_checked).then(|| reviewed_settings::warning(given)).flatten() {
+        probes::degrade("settings", warning);
+    }
 }
 
 /// Applies the owned settings. Called when the node first follows a cluster's log.

@@ -154,7 +154,11 @@ impl Renewal {
 
 /// Notes the certificates that the server has just loaded for its clients.
 pub fn note_for_clients(ctx: &Ctx) {
-    certificates::note(Audience::Clients, files(ctx).filter(|_| has_port(ctx)).as_ref());
+    let first = files(ctx).filter(|_| has_port(ctx));
+    // Valkey since 9.2 may have a second certificate, with another kind of key.
+    let path = ctx.config_get("tls-alt-cert-file").ok().filter(|path| !path.is_empty());
+    let second = first.clone().zip(path).map(|(first, path)| TlsFiles { certificate: path.into(), ..first });
+    certificates::note(Audience::Clients, first.iter().chain(&second));
 }
 
 fn has_port(ctx: &Ctx) -> bool {

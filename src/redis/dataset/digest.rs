@@ -88,8 +88,8 @@ impl Digester {
             symbols::turn_clock_back(child)?;
         }
         let (digest, (values, unseen)) = match internals::digest::digest(child) {
-            Ok((digest, opaque, mixer)) => {
-                let (values, unseen) = module_values::read(ctx, mixer, &opaque);
+            Ok((digest, opaque)) => {
+                let (values, unseen) = module_values::read(ctx, &opaque);
                 match opaque.iter().any(|keys| keys.is_withheld) {
                     true => (digest::IN_VALUES, (values.including(digest), unseen)),
                     false => (digest, (values, unseen)),

@@ -9,9 +9,13 @@ use redisraft_model::records::implicit_deletions::{Cause, ImplicitDeletion};
 use redisraft_node::replication::causes;
 
 /// Starts to report each expiry and eviction to the capture. To see a field expire takes a callback for every write to
-/// a hash, so those events are watched only once notifications are on, or a field may have a time to live.
+/// a hash or a set, so those events are watched only once notifications are on, or a field may have a time to live.
 pub fn watch(state: &'static Serving) {
-    let classes = if notifications::are_on() || state.quirks.has_field_expiry.get() { "xeh" } else { "xe" };
+    let classes = match notifications::are_on() || state.quirks.has_field_expiry.get() {
+        true if state.table.borrow().has("spexpireat") => "xehs",
+        true => "xeh",
+        false => "xe",
+    };
     notifications::observe(classes, move |notification @ &Notification { database, event, key }| {
         // Leave out implicit deletions in a restore's scratch database, which a gateway would otherwise announce. The
         // capture itself hides those of moves.
@@ -43,8 +47,7 @@ pub fn deletion_command(ctx: &Ctx, words: &[&Str]) -> Done {
         return ctx.reply_error("ERR RAFT.EFFECT is the module's own");
     };
     let (name, arguments) = (name.to_ascii_uppercase(), &words[4..]);
-    let is_of_fields =
-        matches!(cause, Cause::ImplicitDeletion(ImplicitDeletion::Fields) | Cause::FurtherFields);
+    let is_of_fields = cause.deletion().is_none_or(ImplicitDeletion::is_of_fields);
     let keys = if is_of_fields { &arguments[..1] } else { arguments };
     let (database, is_heard) = (ctx.selected_database(), words[2].is("NEW") && notifications::are_on());
     let announce = |class, event, key: &Str| {
@@ -61,7 +64,11 @@ pub fn deletion_command(ctx: &Ctx, words: &[&Str]) -> Done {
     }
     let name = std::ffi::CString::new(name).expect("a name of the table");
     let (reply, is_emptied) = notifications::unheard(|| {
-        let exists = || is_of_fields && is_heard && ctx.kind_of(database, keys[0]) == Some(KeyType::Hash);
+        let exists = || {
+            is_of_fields
+                && is_heard
+                && matches!(ctx.kind_of(database, keys[0]), Some(KeyType::Hash | KeyType::Set))
+        };
         let existed = exists();
         (ctx.call_as(How::PLAIN, &name, arguments), existed && !exists())
     });

@@ -1,12 +1,12 @@
-//! Reads arrays and the values of other modules: all values in the digest's child process, or a single value for a
+//! Reads the server's newer types and the values of other modules: all values in the digest's child process, or a single value for a
 //! slice.
 
 use crate::redis::clients::results::ask;
 use crate::redis::sys::api::Ctx;
-use crate::redis::sys::internals::digest::{Mixer, Opaque};
+use crate::redis::sys::internals::digest::{Opaque, digest_of};
 use crate::redis::sys::internals::values::Key;
 use redisraft_frontend::keyspace::dump;
-use redisraft_model::dataset::digest::{DIGEST_BYTES, Digest, ModuleValues};
+use redisraft_model::dataset::digest::{DIGEST_BYTES, Digest, ModuleValues, mix};
 use redisraft_model::dataset::slices::other_types::{Reading, is_sparse, rounded_magnitude};
 use redisraft_model::dataset::slices::{Hasher, PART_BYTES};
 use redisraft_resp::Reply;
@@ -25,7 +25,7 @@ const LONG_BYTES: u64 = 4 * PART_BYTES;
 const PROPERTIES: [&str; 3] = ["retentionTime", "duplicatePolicy", "labels"];
 
 /// Returns the digest of the values, and the names of what it does not cover.
-pub fn read(ctx: &Ctx, mixer: Mixer, groups: &[Opaque]) -> (ModuleValues, BTreeSet<String>) {
+pub fn read(ctx: &Ctx, groups: &[Opaque]) -> (ModuleValues, BTreeSet<String>) {
     let (mut digest, mut unseen) = ([0; DIGEST_BYTES], BTreeSet::new());
     for Opaque { database, keys, .. } in groups {
         ctx.select_database(*database);
@@ -36,10 +36,14 @@ pub fn read(ctx: &Ctx, mixer: Mixer, groups: &[Opaque]) -> (ModuleValues, BTreeS
             || ctx.call(&["CONFIG", "SET", "rdbcompression", "no"]).is_ok();
         for key in keys {
             let mut of_key = [0; DIGEST_BYTES];
-            let mut add = |bytes: &[u8]| mixer.mix(&mut of_key, bytes);
+            let mut add = |bytes: &[u8]| mix(&mut of_key, bytes);
             add(&database.to_be_bytes());
             add(key);
-            match reading.filter(|_| is_ready).and_then(|reading| read_value(ctx, reading, key, add)) {
+            let read = |reading| match reading {
+                Reading::Native => digest_of(ctx, key).map(|digest| add(&digest)),
+                _ => read_value(ctx, reading, key, add),
+            };
+            match reading.filter(|_| is_ready).and_then(read) {
                 Some(()) => digest.iter_mut().zip(of_key).for_each(|(sum, byte)| *sum ^= byte),
                 None => drop(unseen.insert(format!("values of type {kind}"))),
             }
@@ -50,9 +54,7 @@ pub fn read(ctx: &Ctx, mixer: Mixer, groups: &[Opaque]) -> (ModuleValues, BTreeS
         unseen.insert("search indexes".into());
     }
     let mut readers: Digest = [0; DIGEST_BYTES];
-    modules
-        .iter()
-        .for_each(|(name, version)| mixer.mix(&mut readers, format!("{name} {version}").as_bytes()));
+    modules.iter().for_each(|(name, version)| mix(&mut readers, format!("{name} {version}").as_bytes()));
     (ModuleValues { readers, digest }, unseen)
 }
 
@@ -143,7 +145,7 @@ fn add_beyond_digest(ctx: &Ctx, reading: Reading, key: &[u8], hasher: &mut Hashe
 
 fn read_value(ctx: &Ctx, reading: Reading, key: &[u8], mut add: impl FnMut(&[u8])) -> Option<()> {
     let reply = match reading {
-        Reading::Vectors | Reading::Digest => None,
+        Reading::Vectors | Reading::Digest | Reading::Native => None,
         Reading::Dump | Reading::Array => ask(ctx, &[b"DUMP", key]),
         Reading::Document => ask(ctx, &[b"JSON.GET", key]),
         Reading::Ranking => ask(ctx, &[b"TOPK.LIST", key, b"WITHCOUNT"]),

@@ -6,6 +6,7 @@ use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::marks;
 use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::output;
+use crate::redis::sys::probes;
 use redisraft_frontend::gateways::recorder::{Recorder, Stream};
 use redisraft_model::records::notifications::Classes;
 use std::cell::{Cell, RefCell};
@@ -44,7 +45,10 @@ impl Recording {
                 });
             if let Err(error) = begun {
                 self.is_impossible.set(true);
-                return log::error!("gateways get no keyspace notifications while this node leads: {error}");
+                return probes::degrade(
+                    "recorded_events",
+                    format!("gateways get no keyspace notifications while this node leads: {error}"),
+                );
             }
             if state.gate.leads() {
                 implicit_deletions::watch(state);

@@ -4,6 +4,7 @@
 use crate::redis::dataset::module_values::{self, LongValues};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::values::{Databases, Functions, Key, Open};
+use crate::redis::sys::probes;
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
 use redisraft_model::dataset::slices::other_types::READING_VERSION;
 use redisraft_model::dataset::slices::{
@@ -57,7 +58,12 @@ impl Slicer {
         let (began_us, server) = (clock::now_us(), self.server.ok_or(Unread::Unable)?);
         let find = || {
             Functions::find(ctx, server)
-                .map_err(|reason| log::warn!("cannot read the dataset in slices: {reason}"))
+                .map_err(|reason| {
+                    probes::degrade(
+                        "slices",
+                        format!("datasets are compared by forks, and not in slices: {reason}"),
+                    )
+                })
                 .ok()
         };
         let functions = self.functions.get_or_init(find).as_ref().ok_or(Unread::Unable)?;
@@ -125,6 +131,10 @@ impl Keyspace for Keys<'_> {
 impl Value for Found<'_> {
     fn shape(&self) -> Shape {
         self.value().shape()
+    }
+
+    fn is_blessed(&self) -> bool {
+        self.value().is_blessed()
     }
 
     fn memory_bytes(&self) -> u64 {

@@ -35,6 +35,7 @@ pub fn note(state: &'static Serving, command: &Filtered) {
     if let Some(client) = (is(b"reset") && count == 1).then(|| command.sender_id()).flatten() {
         state.tracking.trackers.borrow_mut().mark_stale(client);
         registry::note_reset(state, client);
+        state.fieldsets.borrow_mut().forget(client);
         state.clients.change(client, |client| client.leaves_untouched = false);
     }
     match Step::of(name) {

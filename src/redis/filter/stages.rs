@@ -7,7 +7,7 @@ use crate::redis::clients::slots::mark_stale;
 use crate::redis::clients::{Serving, effect, forwarding, keys, listeners, lone_multi, wind_down};
 use crate::redis::sys::api::OwnedStr;
 use crate::redis::sys::callbacks::filter::Filtered;
-use crate::redis::sys::internals::io_jobs;
+use crate::redis::sys::internals::{io_jobs, procedures};
 use crate::redis::sys::output::{self, Client};
 use crate::redis::sys::process::crash_note;
 use redisraft_frontend::clients::Client as Record;
@@ -32,6 +32,8 @@ pub fn pass_from_feed(filter: &Filter, command: &mut Filtered, span: failures::S
     let database = || command.word(2).and_then(redisraft_text::number);
     let (kind, is_dispensed) = match filter.serving.table.borrow().fed(name) {
         Fed::Unknown if is_dispensable(|at| command.word(at + 1)) => (Fed::Other, true),
+        // Redis replicates some writes by commands that it hides from clients, such as `BITCONVERT`.
+        Fed::Unknown if procedures::exists(name) => (Fed::Other, false),
         _ if name.eq_ignore_ascii_case(b"SELECT") && database().is_some_and(|it| !ctx.has_database(it)) => {
             (Fed::OtherDatabase, false)
         }

@@ -227,6 +227,11 @@ impl Server {
         let mut command = self.command();
         command.args(&self.setup.arguments).current_dir(&self.directory).stdin(Stdio::null());
         command.envs(self.setup.environment.iter().map(|(name, value)| (name, value)));
+        // Without this, Redis 8.12 starts a node of a Redis Cluster only with TLS. Ours listen on the loopback interface.
+        let is_in_redis_cluster = self.setup.arguments.iter().any(|word| word == "--cluster-enabled");
+        if is_in_redis_cluster && self.setup.server.is_none() && server_name() == "redis-8.12" {
+            command.args(["--cluster-bus-port-protected-mode", "no"]);
+        }
         if let Some(threads) = self.setup.io_threads {
             command.args(["--io-threads", &threads.to_string()]).args(self.use_threads_always());
         }

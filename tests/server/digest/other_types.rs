@@ -1,10 +1,11 @@
-//! Arrays and vector sets of Redis 8.8 are compared by their contents, and in a bounded time.
+//! Vector sets and the servers' newer types are compared by their contents, and in a bounded time.
 
 use super::slices::wait_for_agreement;
 use super::{compare, stray_module};
 use crate::effects::send_all;
+use crate::newer_commands::has_command;
 use crate::upgrade::released_module;
-use cluster::{CALM, Cluster, Options, PATIENCE, fetched_server, seconds, serial, wait_for};
+use cluster::{CALM, Cluster, Options, PATIENCE, fetched_server, require, seconds, serial, wait_for};
 
 fn options(directory: &tempfile::TempDir, size: usize) -> Options {
     Options {
@@ -80,6 +81,45 @@ fn slices_compare_the_contents_of_vector_sets_and_arrays() {
         wait_for(&text, PATIENCE, || cluster.field(leader, "raft_digest_last_difference").ends_with(&text));
         assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
     }
+}
+
+#[test]
+fn slices_and_forks_compare_bitmaps_path_hashes_and_hashes_with_templates() {
+    let _serial = serial(seconds(240));
+    let (fill, strays): (_, &[_]) = match (has_command("bless"), has_command("phset")) {
+        (true, _) => (
+            "CONFIG SET bitmap-default-roaring yes;SETBIT bits 4000000000 1;HIMPORT PREPARE p a b;HIMPORT SET shaped p 1 2;\
+             SET blessed v;SADDEX members EX 900 MEMBERS 1 a",
+            &[
+                ("bits", "SETBIT bits 7 1"),
+                ("shaped", "HSET shaped b 3"),
+                ("blessed", "BLESS SET blessed NO-EVICT"),
+            ],
+        ),
+        (_, true) => ("PHSET paths /a FIELDS 1 f 1", &[("paths", "PHSET paths /a FIELDS 1 f 2")]),
+        _ => ("", &[]),
+    };
+    require!(!strays.is_empty(), "bitmaps or path hashes");
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut cluster = Cluster::start_with(&Options { server: None, ..options(&directory, 2) });
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut connection = cluster.connect(leader);
+    send_all(&mut connection, fill);
+    wait_for_agreement(&cluster, leader);
+    assert_eq!(cluster.number(leader, "raft_digest_skipped"), 0);
+    for (key, line) in strays {
+        write_locally(&cluster, follower, line);
+        let text = format!("key \"{key}\" of database 0 is changed");
+        wait_for(&text, PATIENCE, || cluster.field(leader, "raft_digest_last_difference").ends_with(&text));
+        assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
+    }
+    assert!(connection.run("CONFIG SET raft.digest-interval 0").is_ok());
+    send_all(&mut connection, fill);
+    let verdict_is =
+        |expected| wait_for(expected, PATIENCE, || compare(&cluster, leader).text().contains(expected));
+    verdict_is("2 of 2 nodes agree");
+    write_locally(&cluster, follower, strays[0].1);
+    verdict_is("datasets differ");
 }
 
 #[test]

@@ -5,9 +5,10 @@
 
 use crate::effects::{data_commands, description, prepare, samples, send_all};
 use crate::implicit_deletions::Listener;
+use crate::newer_commands::{blessed, has_command};
 use crate::upgrade::released_module;
 use cluster::{Cluster, Connection, Fault, Options, PATIENCE, Value};
-use cluster::{fetched_server, full_run, millis, number_of, seconds, serial, wait_for};
+use cluster::{fetched_server, full_run, millis, number_of, require, seconds, serial, wait_for};
 use redisraft_search::arguments::{Generator, Samples};
 use redisraft_search::commands::Command;
 use redisraft_search::dataset::commands_of;
@@ -301,6 +302,22 @@ fn an_expiry_that_is_rolled_back_is_heard_when_the_next_leader_has_it() {
         heard.retain(|event| event.contains("session"));
         assert_eq!(heard, ["event@0:expired session"]);
     }
+}
+
+#[test]
+fn blessings_and_newer_writes_pass_through_a_partial_rollback() {
+    let _serial = serial(seconds(240));
+    require!(has_command("bless"), "BLESS");
+    let mut stage = Stage::start();
+    send_all(&mut stage.at_leader(), "MSET kept v plain v;BLESS SET kept NO-EVICT;ZADD z 1 a 2 b");
+    stage.depose(&commands_of(
+        "DEL kept;BLESS SET plain NO-EVICT;ZMOVE z y MIN;SADDEX s EX 900 MEMBERS 1 lost",
+    ));
+    send_all(&mut stage.at_leader(), "SADDEX s EX 900 MEMBERS 1 committed");
+    stage.heal_by_keys();
+    stage.assert_equal();
+    stage.cluster.transfer(stage.former);
+    assert_eq!(blessed(&mut stage.cluster.connect(stage.former)), "kept");
 }
 
 #[test]

@@ -18,7 +18,7 @@ const LONGEST_US: u64 = 500_000;
 /// With more scripts that pop, all are forgotten. Those in use are learned again at once.
 const MAX_SCRIPTS: usize = 1024;
 
-const POPS: [&str; 21] = [
+const POPS: [&str; 25] = [
     "lpop",
     "rpop",
     "lmpop",
@@ -29,6 +29,10 @@ const POPS: [&str; 21] = [
     "blmpop",
     "blmove",
     "brpoplpush",
+    "lmovem",
+    "blmovem",
+    "zmove",
+    "bzmove",
     "spop",
     "zpopmin",
     "zpopmax",

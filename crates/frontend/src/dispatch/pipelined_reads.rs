@@ -16,11 +16,12 @@ use crate::gate::Shows;
 pub struct Value {
     /// By this machine's clock.
     pub time_to_live_ms: Option<i64>,
-    pub is_hash: bool,
+    /// It is a hash or a set, whose fields or members may expire.
+    pub has_fields: bool,
 }
 
 /// Whether a read that an earlier confirmation covers may run now. `values` has one item for each key that the read names,
-/// and `fields_expire` tells whether any hash of the database has a field with a time to live.
+/// and `fields_expire` tells whether any value of the database has a field or member with a time to live.
 pub fn may_run_now(
     command: &Known,
     is_between_entries: bool,
@@ -28,7 +29,7 @@ pub fn may_run_now(
     fields_expire: impl Fn() -> bool,
 ) -> bool {
     let may_be_hidden =
-        |value: Value| value.time_to_live_ms.is_some_and(|ms| ms <= 0) || value.is_hash && fields_expire();
+        |value: Value| value.time_to_live_ms.is_some_and(|ms| ms <= 0) || value.has_fields && fields_expire();
     let reads_named_keys = command.class == Class::Read && command.is_plain && command.shows == Shows::Keys;
     let mut values = values.peekable();
     is_between_entries && reads_named_keys && values.peek().is_some() && !values.flatten().any(may_be_hidden)
@@ -40,8 +41,8 @@ mod tests {
 
     const GET: Known = Known { class: Class::Read, is_plain: true, shows: Shows::Keys, ..Known::UNKNOWN };
 
-    fn value(time_to_live_ms: Option<i64>, is_hash: bool) -> Option<Value> {
-        Some(Value { time_to_live_ms, is_hash })
+    fn value(time_to_live_ms: Option<i64>, has_fields: bool) -> Option<Value> {
+        Some(Value { time_to_live_ms, has_fields })
     }
 
     #[test]

@@ -6,16 +6,8 @@
 const REVIEWED: &str = include_str!("reviewed.txt");
 
 /// The commands that cannot work, by the start of their name, with their errors.
-const UNSUPPORTED: [(&str, &str); 6] = [
-    ("acl|setrole", ROLES),
-    ("acl|delrole", ROLES),
-    ("backup", "ERR not supported: the server's own backup would lack writes; use RAFT.BACKUP"),
-    ("bless|set", "ERR not supported: a rollback, a restore or a move of slots would drop the blessing"),
-    ("himport", "ERR not supported: a fieldset would stay on one server; use HSET"),
-    ("phscan", "ERR not supported: its cursor would miss fields after a change of leader; use PHGETALL"),
-];
-const ROLES: &str =
-    "ERR not supported: a change of an ACL role would stay on one node; give the rights to the users";
+const UNSUPPORTED: [(&str, &str); 1] =
+    [("backup", "ERR not supported: the server's own backup would lack writes; use RAFT.BACKUP")];
 const UNREVIEWED: &str = "ERR not supported: this command is newer than the module, and might act on one node alone; \
                           upgrade the module, or name the command in raft.ignored-commands";
 

@@ -1,7 +1,6 @@
 //! Finds the timeout of a blocking command, and writes a shorter one in its place.
 
 use crate::command_table::CommandTable;
-use redisraft_resp::Reply;
 use redisraft_text::number;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ const OPTION_OF_WATCH: Locate = |_, words| {
     names.rev().find(|at| words[*at].eq_ignore_ascii_case(b"block")).map(|at| at + 1)
 };
 
-/// A forwarded command keeps its deadline only if it has a row here, or if the server has [`documented`] its timeout.
+/// A forwarded command keeps its deadline only if it has a row here, or if the server has documented its timeout.
 const TIMEOUTS: &[(&str, Locate, Unit)] = &[
     ("blpop", LAST, Unit::Seconds),
     ("brpop", LAST, Unit::Seconds),
@@ -52,27 +51,9 @@ pub fn is_known(name: &[u8]) -> bool {
     row(name).is_some()
 }
 
-/// The position of the timeout in an entry of `COMMAND DOCS`, if only single words come before it.
-pub fn documented(docs: &Reply) -> Option<(usize, Unit)> {
-    let arguments = docs.field("arguments")?.elements();
-    let is = |argument: &Reply, field, text: &str| {
-        argument.field(field).and_then(Reply::bytes) == Some(text.as_bytes())
-    };
-    let at = arguments.iter().position(|argument| is(argument, "name", "timeout"))?;
-    let is_word = |argument: &Reply| {
-        let is_pure = |one: &Reply| is(one, "type", "pure-token");
-        let is_choice = is(argument, "type", "oneof")
-            && argument.field("arguments").is_some_and(|all| all.elements().iter().all(is_pure));
-        let is_single = ["flags", "token"].iter().all(|field| argument.field(field).is_none());
-        is_single && (is_choice || argument.field("arguments").is_none())
-    };
-    let is_in_seconds = is(&arguments[at], "type", "double");
-    (is_in_seconds && arguments[..=at].iter().all(is_word)).then_some((at + 1, Unit::Seconds))
-}
-
 /// The position and unit of the timeout, or `None` for a command that is not known.
 fn find(table: &CommandTable, words: &[&[u8]]) -> Option<(Option<usize>, Unit)> {
-    let documented = || table.documented_timeout(words[0]).map(|(position, unit)| (Some(position), unit));
+    let documented = || table.documented_timeout(words[0]).map(|position| (Some(position), Unit::Seconds));
     row(words[0]).map(|(locate, unit)| (locate(table, words), unit)).or_else(documented)
 }
 
@@ -127,6 +108,7 @@ impl Timeout {
 mod tests {
     use super::*;
     use crate::command_table::{Class, reply_of};
+    use redisraft_resp::Reply;
 
     fn table() -> CommandTable {
         let fixture = include_str!("../../../../tests/fixtures/command-7.0.15.txt");

@@ -2,6 +2,7 @@
 
 use crate::replay::modules::MODULE_TYPE;
 use crc_fast::{CrcAlgorithm, checksum};
+use redisraft_model::dataset::blessing;
 
 const STRING: u8 = 0;
 /// The types of `DUMP` whose order of elements is that of a hash table, which each process has for itself.
@@ -41,8 +42,15 @@ fn after_string(bytes: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The parts of a dump in an order that is the same in all processes.
+/// The parts of a dump and its blessing in an order that is the same in all processes.
 fn parts(dump: &[u8]) -> Vec<&[u8]> {
+    if let (rest, Some(_)) = blessing::split(dump) {
+        return [vec![&dump[..1]], parts_of_dump(rest)].concat();
+    }
+    parts_of_dump(dump)
+}
+
+fn parts_of_dump(dump: &[u8]) -> Vec<&[u8]> {
     let content = &dump[..dump.len().saturating_sub(FOOTER_BYTES)];
     let sorted = || {
         let (kind, after_kind) = content.split_first()?;
@@ -69,7 +77,8 @@ fn parts(dump: &[u8]) -> Vec<&[u8]> {
 pub fn is_time_series(dump: &[u8]) -> bool {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let name = |id: usize| (0..9).map(move |at| LETTERS[id >> (58 - 6 * at) & 63]);
-    let id = dump.strip_prefix(&[MODULE_TYPE]).and_then(length).and_then(|(id, _)| id.ok());
+    let id =
+        blessing::split(dump).0.strip_prefix(&[MODULE_TYPE]).and_then(length).and_then(|(id, _)| id.ok());
     id.is_some_and(|id| name(id).eq(*b"TSDB-TYPE"))
 }
 

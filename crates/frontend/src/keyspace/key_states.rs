@@ -9,6 +9,7 @@
 
 use crate::keyspace::Commands;
 use redisraft_model::bridge::{Bridge, Epoch, ToNode};
+use redisraft_model::dataset::blessing;
 use redisraft_model::dataset::rollback::{Key, KeyState, MAX_STATE_BYTES, Unread};
 use redisraft_model::effects::corrections::CORRECTION;
 use redisraft_resp::Reply;
@@ -16,7 +17,7 @@ use std::cell::RefCell;
 use std::ffi::CStr;
 
 /// The types whose dump is known to hold all of a value. That of a module's value may lack what ties it to other keys.
-const TYPES: [&str; 7] = ["string", "list", "set", "zset", "hash", "stream", "array"];
+const TYPES: [&str; 9] = ["string", "list", "set", "zset", "hash", "stream", "array", "bitmap", "pathhash"];
 
 /// The dump of a series lacks its rules.
 const SERIES: &str = "TSDB-TYPE";
@@ -67,12 +68,17 @@ pub fn log_states(
     let mut bytes = 0;
     for KeyState { key, dump, expiry_ms } in read(server, keys, |kind| kind != SERIES)? {
         let expiry = expiry_ms.to_string();
-        match &dump {
-            Some(dump) => replicate(
-                key.database,
-                c"RESTORE",
-                &[&[&key.name, expiry.as_bytes(), dump], &CORRECTION[..]].concat(),
-            ),
+        match dump.as_deref().map(blessing::split) {
+            Some((dump, blessing)) => {
+                replicate(
+                    key.database,
+                    c"RESTORE",
+                    &[&[&key.name, expiry.as_bytes(), dump], &CORRECTION[..]].concat(),
+                );
+                blessing
+                    .into_iter()
+                    .for_each(|it| replicate(key.database, c"BLESS", &it.command(&key.name)[1..]));
+            }
             None => replicate(key.database, c"DEL", &[&key.name]),
         }
         bytes += key.name.len() + dump.map_or(0, |dump| dump.len());
@@ -125,11 +131,15 @@ fn read_one(
     let bytes = fitting(usage(b"0")?)?;
     *room -= bytes;
     let expiry_ms = call(&[b"PEXPIRETIME", &key.name])?.number::<i64>();
+    let whole = |dump| match server.blessing(key.database, &key.name) {
+        Some(blessing) => Some(blessing.before(dump)),
+        None => Some(dump),
+    };
     match (call(&[b"DUMP", &key.name])?, expiry_ms) {
         // A module need not tell the size of its values.
         (Reply::Bulk(dump), _) if dump.len() as u64 > 2 * MAX_STATE_BYTES => Err(too_large()),
-        (Reply::Bulk(dump), Some(-1)) => Ok((Some(dump), 0)),
-        (Reply::Bulk(dump), Some(at_ms @ 1..)) => Ok((Some(dump), at_ms as u64)),
+        (Reply::Bulk(dump), Some(-1)) => Ok((whole(dump), 0)),
+        (Reply::Bulk(dump), Some(at_ms @ 1..)) => Ok((whole(dump), at_ms as u64)),
         _ => absent(),
     }
 }

@@ -9,6 +9,7 @@ mod scan;
 
 pub use scan::{Cursor, Page, Scan};
 
+use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_resp::Reply;
 use std::ffi::CStr;
 
@@ -21,6 +22,26 @@ pub trait Commands {
     fn setting(&self, name: &str) -> Option<String> {
         let pair = self.call(0, &[b"CONFIG", b"GET", name.as_bytes()]).ok()?;
         String::from_utf8(pair.into_strings()?.pop()?).ok()
+    }
+
+    /// Whether the server has ACL roles.
+    fn has_roles(&self) -> bool {
+        false
+    }
+
+    /// Whether the server has the command `BLESS`.
+    fn has_blessings(&self) -> bool {
+        false
+    }
+
+    fn may_have_blessed_keys(&self, database: u32) -> bool {
+        self.has_blessings() && self.call(database, &blessing::ANY).is_ok_and(|it| blessing::may_be_any(&it))
+    }
+
+    /// Returns `None` if the server has no blessings, or the key is missing.
+    fn blessing(&self, database: u32, key: &[u8]) -> Option<Blessing> {
+        let reply = self.has_blessings().then(|| self.call(database, &blessing::question(key)))?;
+        reply.ok().as_ref().map(Blessing::of)
     }
 
     /// One section of `INFO`.
@@ -45,6 +66,14 @@ pub trait LocalRedis: Commands {
     fn has_command(&self, name: &str) -> bool;
     /// A count that grows with each evicted key, and never falls. Use it through an [`EvictionGuard`].
     fn evictions(&self) -> u64;
+
+    /// Gives a key that was just written this blessing. The key may have expired already.
+    fn bless(&mut self, database: u32, key: &[u8], wanted: Blessing) -> Result<(), String> {
+        match self.peek(database, key) {
+            Some(_) => self.write(database, Maxmemory::Ignored, &wanted.command(key)),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Whether a server that is over its `maxmemory` refuses a write.

@@ -1,6 +1,6 @@
-//! Recognizes the commands after which fields of a hash may expire.
+//! Recognizes the commands after which fields of a hash or members of a set may expire.
 
-/// Whether a command may give hash fields a time to live, or restore a hash with such fields.
+/// Whether a command may give fields or members a time to live, or restore a value with such.
 pub fn lets_fields_expire(name: &[u8]) -> bool {
     [
         &b"hexpire"[..],
@@ -9,6 +9,11 @@ pub fn lets_fields_expire(name: &[u8]) -> bool {
         b"hpexpireat",
         b"hsetex",
         b"hgetex",
+        b"sexpire",
+        b"spexpire",
+        b"sexpireat",
+        b"spexpireat",
+        b"saddex",
         b"restore",
         b"restore-asking",
     ]

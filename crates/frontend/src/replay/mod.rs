@@ -4,6 +4,7 @@ pub mod append_only;
 pub mod conditions;
 pub mod feed_errors;
 pub mod field_expiry;
+pub mod fieldsets;
 pub mod modules;
 pub mod results;
 pub mod trim_bounds;

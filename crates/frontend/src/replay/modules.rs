@@ -5,7 +5,6 @@
 //! The lists come from the sources of Bloom, TimeSeries, JSON and Search 8.8, of Redis' vector sets, and of valkey-bloom,
 //! valkey-json and valkey-search. `redis/clients/module_writes.rs` carries this out.
 
-use redisraft_model::dataset::failures::KeyPositions;
 use redisraft_resp::Reply;
 use std::cell::Cell;
 
@@ -129,17 +128,6 @@ pub fn place_of_time<'a>(word: impl Fn(usize) -> Option<&'a [u8]>) -> Option<usi
     word(2)?;
     let given = (1..).map_while(&word).position(|word| word.eq_ignore_ascii_case(b"timestamp"));
     given.is_none_or(|before| word(before + 2) == Some(b"*")).then_some(3)
-}
-
-/// Where a command of a module has its keys, by its entry in the reply of `COMMAND`. Returns `None` if these may not be all
-/// keys that it reads or writes. The rules of TimeSeries and the indexes of Search reach others.
-pub fn key_positions(info: &Reply) -> Option<KeyPositions> {
-    let [name, _, flags, first, last, step, ..] = info.elements() else { return None };
-    let name = name.text()?.to_ascii_lowercase();
-    let reaches_others = ["ts.", "ft.", "_ft.", "raft."].iter().any(|module| name.starts_with(module));
-    let are_movable = flags.elements().iter().any(|flag| flag.bytes() == Some(b"movablekeys"));
-    let positions = KeyPositions { first: first.number()?, last: last.number()?, step: step.number()? };
-    (positions.first > 0 && !reaches_others && !are_movable).then_some(positions)
 }
 
 /// The number of errors in a reply, at any depth.

@@ -28,6 +28,7 @@
 //! `redis/clients/results.rs` reads the results. `node/replication/translator.rs` has the cases that a follower can correct by itself.
 
 use super::conditions::{Condition, Syntax, TIMES};
+use super::fieldsets;
 use super::trim_bounds::may_be_id;
 use redisraft_model::effects::stream_options::{StreamOptions, is_option};
 use redisraft_model::server::version::{Kind, Server};
@@ -65,6 +66,8 @@ pub enum Plan {
     Omits(Vec<usize>),
     /// The command runs with [`LONGEST_LIFE_MS`] in place of this word.
     LivesTooLong(usize),
+    /// The `HIMPORT SET` has its fields with it: see [`fieldsets`].
+    Imports,
     /// The command gets this error.
     Refused(&'static str),
 }
@@ -104,7 +107,9 @@ pub const COPIES: Needs = Needs {
 const BOUNDS: Needs =
     Needs { commands: &["xinfo", "xrange"], witness: "xtrim", purpose: "trimming with MINID" };
 const VALUES: Needs = Needs { commands: &["get"], witness: "set", purpose: "SET with IFEQ or IFNE" };
-const DIGESTS: Needs = Needs { commands: &["digest"], witness: "delex", purpose: "SET with IFDEQ or IFDNE" };
+/// `TRIMSLOTS` came with the digests in Redis 8.4. `DELEX` would be no witness, because Valkey has one without them.
+const DIGESTS: Needs =
+    Needs { commands: &["digest"], witness: "trimslots", purpose: "SET with IFDEQ or IFDNE" };
 pub const NEEDS: [Needs; 8] = [LISTS, SORTED_SETS, FIELDS, TRIMS, COPIES, BOUNDS, VALUES, DIGESTS];
 
 impl Plan {
@@ -122,6 +127,7 @@ impl Plan {
             | Plan::AlwaysReplicated
             | Plan::Omits(_)
             | Plan::LivesTooLong(_)
+            | Plan::Imports
             | Plan::Refused(_) => return None,
         })
     }
@@ -131,6 +137,7 @@ impl Plan {
 pub fn fewest_planned_words(name: &str) -> usize {
     match name {
         "set" => 5,
+        "himport" | "himport|set" => 0,
         "sort" | "georadius" | "georadiusbymember" | "geosearchstore" => 0,
         "zrangestore" | "zinterstore" | "zunionstore" | "zremrangebylex" => 0,
         "xadd" | "xtrim" | "xdelex" | "bitfield" | "msetex" | "restore" | "restore-asking" => 0,
@@ -212,6 +219,7 @@ impl Planner {
             b'z' if named("zremrangebylex") => Some(Plan::RemovesMembers),
             b'x' if named("xadd") || named("xtrim") => plan_for_trim(word),
             b'x' if named("xdelex") => find(word, 2, "delref").map(|_| Plan::AlwaysReplicated),
+            b'h' if named("himport") => fieldsets::unpacked(word).map(|_| Plan::Imports),
             b'h' if self.misreads_hsetex && named("hsetex") => plan_for_misread_hsetex(word),
             b'h' if fields_expire => self.plan_for_fields(word, named),
             _ => None,

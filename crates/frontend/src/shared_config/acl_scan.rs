@@ -6,9 +6,9 @@
 use super::user_names;
 use crate::keyspace::Commands;
 use redisraft_model::server::version::Server as Release;
-use redisraft_model::shared_config::Word;
 use redisraft_model::shared_config::profile::{USERS, Values};
 use redisraft_model::shared_config::rules::{self, Part, part, shortest};
+use redisraft_model::shared_config::{Word, roles};
 use redisraft_resp::Reply;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub struct AclScan {
 }
 
 impl AclScan {
-    /// `lines` are the words of the `user` lines in the server's files, each without that keyword.
+    /// `lines` are the words of the `user` and `role` lines in the server's files. Each begins with the name of its record.
     pub fn new(server: &impl Commands, granted: &'static [&'static str], lines: &[Vec<Word>]) -> AclScan {
         let unreadable = lines.iter().filter_map(|words| {
             let (name, rules) = words.split_first()?;
@@ -97,17 +97,24 @@ fn names(server: &impl Commands) -> BTreeSet<Word> {
 
 /// Empty if there is no such user.
 fn rules_of(server: &impl Commands, user: &[u8]) -> Vec<Word> {
-    server.call(0, &[b"ACL", b"GETUSER", user]).map_or(Vec::new(), |described| words_of(&described))
+    let (subcommand, name) = roles::role_of(user).map_or((b"GETUSER", user), |role| (b"GETROLE", role));
+    server.call(0, &[b"ACL", subcommand, name]).map_or(Vec::new(), |described| words_of(&described))
 }
 
-/// The rules that give a user or a selector, from the reply of `ACL GETUSER`.
+/// The rules that give a user, a role or a selector, from the reply of `ACL GETUSER` or `GETROLE`.
 fn words_of(described: &Reply) -> Vec<Word> {
     let mut words = Vec::new();
     for pair in described.elements().as_chunks::<2>().0 {
         let sign: &[u8] = match pair[0].bytes() {
             Some(b"passwords") => b"#",
-            // Roles come from the server's files. Their names must not pass for rules.
-            Some(b"roles") => b"role=",
+            Some(b"roles") => {
+                words.extend(roles::rule_for(&Vec::from_iter(
+                    pair[1].elements().iter().filter_map(Reply::bytes),
+                )));
+                continue;
+            }
+            // Those who have a role.
+            Some(b"users") => continue,
             _ => b"",
         };
         let values = if let Reply::Array(values) = &pair[1] { values } else { &pair[1..] };

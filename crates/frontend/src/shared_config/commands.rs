@@ -1,6 +1,6 @@
 //! Turns the commands that change shared users and settings into edits. Errors have the server's words where it has any.
 
-use redisraft_model::shared_config::{Edit, SETTINGS, SWITCH, Scope, Word, rules};
+use redisraft_model::shared_config::{Edit, SETTINGS, SWITCH, Scope, Word, roles, rules};
 use redisraft_text::shortened;
 use std::collections::BTreeMap;
 
@@ -17,13 +17,22 @@ fn shared_name(word: &[u8]) -> Option<&'static str> {
 }
 
 pub fn is_about_users(words: &[&[u8]]) -> bool {
-    (is(words, "acl", "setuser") || is(words, "acl", "deluser")) && words.len() > 2
+    ["setuser", "deluser", "setrole", "delrole"].iter().any(|it| is(words, "acl", it)) && words.len() > 2
         || is(words, "acl", "load") && words.len() == 2
+}
+
+/// The users and the records of roles that a command [about users](is_about_users) names.
+pub(super) fn named_by(words: &[&[u8]]) -> Vec<Word> {
+    let is_setting = is(words, "acl", "setuser") || is(words, "acl", "setrole");
+    let is_of_roles = is(words, "acl", "setrole") || is(words, "acl", "delrole");
+    let names = if is_setting { &words[2..3] } else { &words[2..] };
+    names.iter().map(|name| if is_of_roles { roles::record_of(name) } else { name.to_vec() }).collect()
 }
 
 /// Whether the command would give a user a rule that [breaks its listing](rules::breaks_listing).
 pub fn breaks_listing(words: &[&[u8]]) -> bool {
-    is(words, "acl", "setuser") && words.iter().skip(3).any(|rule| rules::breaks_listing(rule))
+    (is(words, "acl", "setuser") || is(words, "acl", "setrole"))
+        && words.iter().skip(3).any(|rule| rules::breaks_listing(rule))
 }
 
 /// A setting of each node, by which a client can read there without the leader.
@@ -42,19 +51,26 @@ pub fn is_shared(words: &[&[u8]], is_on: bool) -> bool {
     is_about_users(words) || sets && (is_on || names().all(|name| name != SWITCH))
 }
 
-/// The edit for a shared command other than `ACL LOAD`. `is_new` tells whether a user does not exist yet.
+/// The edit for a shared command other than `ACL LOAD`. `is_new` tells whether a user or role does not exist yet.
 pub fn edit(words: &[&[u8]], all_channels: bool, is_new: impl Fn(&[u8]) -> bool) -> Result<Edit, String> {
     let arguments = &words[2..];
     if is(words, "config", "set") {
         return settings(arguments);
     }
+    if is(words, "acl", "delrole") {
+        return Ok(Edit::of_users(Scope::Amend, named_by(words).into_iter().map(|name| (name, None))));
+    }
     if is(words, "acl", "deluser") {
+        let users = arguments.iter().filter(|name| roles::role_of(name).is_none());
         return match arguments.contains(&DEFAULT) {
             true => Err("The 'default' user cannot be removed".into()),
-            false => Ok(Edit::of_users(Scope::Amend, arguments.iter().map(|name| (name.to_vec(), None)))),
+            false => Ok(Edit::of_users(Scope::Amend, users.map(|name| (name.to_vec(), None)))),
         };
     }
-    let name = check_name(arguments[0])?;
+    let name = &match is(words, "acl", "setrole") {
+        true => roles::record_of(arguments[0]),
+        false => check_name(arguments[0])?.to_vec(),
+    };
     let first = (all_channels && is_new(name)).then_some(&b"allchannels"[..]);
     let rules = rules::given(first.into_iter().chain(arguments[1..].iter().copied()), all_channels)?;
     rules::check(name, &rules)?;
@@ -64,6 +80,9 @@ pub fn edit(words: &[&[u8]], all_channels: bool, is_new: impl Fn(&[u8]) -> bool)
 fn check_name(name: &[u8]) -> Result<&[u8], String> {
     match name.iter().any(|byte| b"\0 \t\n\x0b\x0c\r".contains(byte)) {
         true => Err("Usernames can't contain spaces or null characters".into()),
+        false if roles::role_of(name).is_some() => {
+            Err("the server cannot save a user with quotes in its name".into())
+        }
         false => Ok(name),
     }
 }
@@ -102,7 +121,7 @@ fn settings(arguments: &[&[u8]]) -> Result<Edit, String> {
     Ok(edit)
 }
 
-/// The users of an `aclfile`. An error begins with the number of its line.
+/// The users and roles of an `aclfile`. An error begins with the number of its line.
 pub fn users_of_file<'l>(
     lines: impl Iterator<Item = &'l [u8]>,
     all_channels: bool,
@@ -110,14 +129,18 @@ pub fn users_of_file<'l>(
     let mut users = BTreeMap::new();
     for (number, line) in (1..).zip(lines) {
         let mut words = line.trim_ascii().split(|byte| *byte == b' ');
-        let name = match (words.next(), words.next()) {
+        let (kind, name, first): (_, _, &[u8]) = match (words.next(), words.next()) {
             (Some(b""), _) | (Some([b'#', ..]), _) => continue,
-            (Some(b"user"), Some(name)) => check_name(name).map_err(|error| format!("{number}: {error}"))?,
+            (Some(b"user"), Some(name)) => {
+                ("user", check_name(name).map_err(|error| format!("{number}: {error}"))?, b"reset")
+            }
+            (Some(b"role"), Some(name)) => ("role", name, if all_channels { b"allchannels" } else { b"" }),
             _ => return Err(format!("{number}: should start with user keyword followed by the username")),
         };
-        let rules = rules::given([&b"reset"[..]].into_iter().chain(words), all_channels);
-        if users.insert(name.to_vec(), rules.map_err(|error| format!("{number}: {error}"))?).is_some() {
-            return Err(format!("{number}: Duplicate user '{}' found", name.escape_ascii()));
+        let rules = rules::given([first].into_iter().chain(words), all_channels);
+        let record = if kind == "role" { roles::record_of(name) } else { name.to_vec() };
+        if users.insert(record, rules.map_err(|error| format!("{number}: {error}"))?).is_some() {
+            return Err(format!("{number}: Duplicate {kind} '{}' found", name.escape_ascii()));
         }
     }
     users

@@ -11,7 +11,8 @@ use redisraft_model::shared_config::profile::{
     AS_SHARED, COMPARED, NOT_AS_SHARED, OVERRIDDEN, USERS, Values,
 };
 use redisraft_model::shared_config::{
-    Change, CheckedRights, Edit, SETTINGS, SWITCH, Scope, State, UsersAndSettings, Word, rules,
+    Change, CheckedRights, Edit, ROARING, SETTINGS, SWITCH, Scope, State, UsersAndSettings, Word, roles,
+    rules,
 };
 use redisraft_resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,18 +82,19 @@ impl Local {
     pub fn apply(&mut self, server: &impl Commands, change: &Change) {
         if !change.is_whole {
             self.apply_settings(server, &change.items.settings, false);
+            let (mut gone, mut new) = (Vec::new(), Vec::new());
             for (name, user) in &change.items.users {
-                // Another group has deleted it, and made one of that name.
-                if user
-                    .as_ref()
-                    .zip(self.state.users.get(name))
-                    .is_some_and(|(new, old)| new.born != old.born)
-                {
-                    self.apply_user(server, name, None);
+                match (self.state.users.get(name), user) {
+                    (None, Some(_)) => new.push(name.clone()),
+                    (Some(old), Some(user)) if old.born == user.born => {}
+                    // It is deleted, or another group has deleted it and made one of that name.
+                    _ => gone.push(name.clone()),
                 }
-                self.apply_user(server, name, user.as_ref().map(|user| &user.rules[..]));
             }
-            return self.state.apply(change);
+            let mut state = std::mem::take(&mut self.state);
+            state.apply(change);
+            self.apply_users(server, &state, &gone, &new, change.items.users.keys().collect());
+            return self.state = state;
         }
         let before = std::mem::take(&mut self.state);
         self.state.apply(change);
@@ -121,20 +123,48 @@ impl Local {
                 (Some(user), Some(former)) => user.born != former.born,
                 (user, _) => user.is_none(),
             };
-            for name in user_names(server).into_iter().filter(is_gone) {
-                if !before.is_on() && self.own_user.as_ref() != Some(&name) {
-                    log::warn!("the user '{}' is deleted here, as the cluster has none", name.escape_ascii());
-                }
-                self.apply_user(server, &name, None);
+            let gone = Vec::from_iter(user_names(server).into_iter().filter(is_gone));
+            for name in gone.iter().filter(|name| !before.is_on() && !self.is_own_user(name)) {
+                log::warn!("the {} is deleted here, as the cluster has none", shown(name));
             }
-            for (name, user) in
-                state.users.iter().filter(|(name, user)| before.users.get(*name) != Some(user))
-            {
-                self.apply_user(server, name, Some(&user.rules));
-            }
+            let changed = state.users.iter().filter(|(name, user)| before.users.get(*name) != Some(user));
+            let new =
+                Vec::from_iter(state.users.keys().filter(|name| !before.users.contains_key(*name)).cloned());
+            self.apply_users(server, &state, &gone, &new, changed.map(|(name, _)| name).collect());
         }
         self.refused_users.retain(|name| state.users.contains_key(name));
         self.state = state;
+    }
+
+    /// Deletes those that are `gone`, and gives those that have `changed` their rules in `state`. A server takes a user only after
+    /// its roles, and deletes a role only if no user has it.
+    fn apply_users<'s>(
+        &mut self,
+        server: &impl Commands,
+        state: &'s State,
+        gone: &[Word],
+        new: &[Word],
+        mut changed: BTreeSet<&'s Word>,
+    ) {
+        let is_role = |name: &&Word| roles::role_of(name).is_some();
+        let come_or_gone = BTreeSet::from_iter(gone.iter().chain(new).filter(is_role));
+        if !come_or_gone.is_empty() {
+            let holders = state
+                .users
+                .iter()
+                .filter(|(_, user)| roles::held_by(&user.rules).any(|it| come_or_gone.contains(&it)));
+            changed.extend(holders.map(|(name, _)| name));
+        }
+        gone.iter().filter(|name| !is_role(name)).for_each(|name| self.apply_user(server, name, None));
+        let (of_roles, of_users): (Vec<_>, Vec<_>) = changed.into_iter().partition(is_role);
+        for (name, user) in
+            of_roles.into_iter().chain(of_users).filter_map(|name| state.users.get_key_value(name))
+        {
+            self.apply_user(server, name, Some(&state.with_existing_roles(&user.rules)));
+        }
+        for name in gone.iter().filter(is_role).filter(|name| !state.users.contains_key(*name)) {
+            self.apply_user(server, name, None);
+        }
     }
 
     fn apply_user(&mut self, server: &impl Commands, name: &[u8], rules: Option<&[Word]>) {
@@ -142,7 +172,14 @@ impl Local {
         if self.is_own_user(name) {
             return;
         }
-        let delete = || drop(run(server, &[b"ACL", b"DELUSER", name]));
+        let delete = || match roles::role_of(name) {
+            // It stays without rights if `raft.local-user` has it.
+            Some(role) => {
+                drop(set_user(server, name, &[], &[]).and_then(|()| run(server, &[b"ACL", b"DELROLE", role])))
+            }
+            None => drop(run(server, &[b"ACL", b"DELUSER", name])),
+        };
+        let granted = if roles::role_of(name).is_some() { &[] } else { self.granted };
         let rules = match (rules, self.spared.get_mut(name)) {
             (None, None) => return delete(),
             (None, Some(is_due)) => {
@@ -157,13 +194,11 @@ impl Local {
             }
             (Some(rules), _) => rules,
         };
-        if let Err(error) = set_user(server, name, rules, self.granted) {
-            log::error!(
-                "the user '{}' has no rights on this node, whose server says: {error}",
-                name.escape_ascii()
-            );
+        if let Err(error) = set_user(server, name, rules, granted) {
+            log::error!("the {} has no rights on this node, whose server says: {error}", shown(name));
             self.refused_users.insert(name.to_vec());
-            set_user(server, name, &[], self.granted).expect("every server takes a user without rights");
+            let is_emptied = set_user(server, name, &[], granted).is_ok();
+            assert!(is_emptied || roles::role_of(name).is_some(), "every server takes a user without rights");
         }
     }
 
@@ -224,7 +259,8 @@ impl Local {
         own: &Settings,
     ) -> Result<(), String> {
         for (name, user) in &items.users {
-            let rules = user.as_ref().map_or(&[][..], |user| &user.rules);
+            // The leader has checked that the roles exist. This server may not have them yet.
+            let rules = &State::default().with_existing_roles(user.as_ref().map_or(&[], |user| &user.rules));
             let error =
                 set_user(server, name, rules, &[END_OF_TRIAL]).expect_err("no server knows the last rule");
             let is_at_end = error.contains(&format!("modifier '{END_OF_TRIAL}'"))
@@ -234,7 +270,7 @@ impl Local {
             match items.users.len() {
                 _ if is_at_end => {}
                 1 => return Err(error),
-                _ => return Err(format!("user '{}': {error}", name.escape_ascii())),
+                _ => return Err(format!("{}: {error}", shown(name))),
             }
         }
         // The module's own settings would take effect at once, on the other thread.
@@ -269,6 +305,8 @@ impl Local {
             .map(|(name, rules)| (name.clone(), Some(rules.clone())));
         let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, users);
         edit.items.settings = read(server, SETTINGS.into_iter());
+        // Older members and gateways lack the setting, and act as with this value.
+        edit.items.settings.retain(|name, value| name != ROARING || value != "no");
         edit.items.settings.insert(SWITCH.into(), "yes".into());
         edit
     }
@@ -298,13 +336,22 @@ fn overridden(server: &impl Commands) -> BTreeMap<String, String> {
     server.setting(OVERRIDES).and_then(|text| overrides::parse(&text).ok()).unwrap_or_default()
 }
 
+fn shown(name: &[u8]) -> String {
+    let (kind, name) = roles::role_of(name).map_or(("user", name), |role| ("role", role));
+    format!("{kind} '{}'", name.escape_ascii())
+}
+
 /// Returns an error without its code.
 fn run(server: &impl Commands, words: &[&[u8]]) -> Result<Reply, String> {
     server.call(0, words).map_err(|error| error.trim_start_matches("ERR ").into())
 }
 
 fn set_user(server: &impl Commands, name: &[u8], rules: &[Word], last: &[&str]) -> Result<(), String> {
-    let words = [&b"ACL"[..], b"SETUSER", name].into_iter().chain(rules::BASE.map(str::as_bytes));
+    let (subcommand, name, base): (_, _, &[&str]) = match roles::role_of(name) {
+        Some(role) => (b"SETROLE", role, &roles::BASE),
+        None => (b"SETUSER", name, &rules::BASE),
+    };
+    let words = [&b"ACL"[..], subcommand, name].into_iter().chain(base.iter().map(|rule| rule.as_bytes()));
     let words = words.chain(rules.iter().map(Vec::as_slice)).chain(last.iter().map(|rule| rule.as_bytes()));
     run(server, &words.collect::<Vec<_>>()).map(drop)
 }

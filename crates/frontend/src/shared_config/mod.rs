@@ -19,7 +19,7 @@ pub use local::Local;
 pub use survey::{Circumstances, Survey};
 
 use crate::keyspace::Commands;
-use redisraft_model::shared_config::Word;
+use redisraft_model::shared_config::{Word, roles};
 use redisraft_resp::Reply;
 
 /// Takes the place of the command's name. `EXEC` could not wait for the cluster.
@@ -30,6 +30,9 @@ pub fn opens_channels(server: &impl Commands) -> bool {
     server.setting("acl-pubsub-default").is_some_and(|value| value == "allchannels")
 }
 
+/// The server's users, and the records of its roles.
 fn user_names(server: &impl Commands) -> Vec<Word> {
-    server.call(0, &[b"ACL", b"USERS"]).ok().and_then(Reply::into_strings).unwrap_or_default()
+    let names = |what| server.call(0, &[b"ACL", what]).ok().and_then(Reply::into_strings).unwrap_or_default();
+    let roles = server.has_roles().then(|| names(b"ROLES")).into_iter().flatten();
+    names(b"USERS").into_iter().chain(roles.map(|role| roles::record_of(&role))).collect()
 }

@@ -47,9 +47,9 @@ impl Survey {
 
     /// The server is left a command [about users](super::is_about_users). `queuing` is its client, if that is in `MULTI`.
     pub fn note_command(&mut self, words: &[&[u8]], queuing: Option<u64>) {
-        let names = if words[1].eq_ignore_ascii_case(b"setuser") { &words[2..3] } else { &words[2..] };
-        self.stale_users.extend(names.iter().map(|name| name.to_vec()));
+        let names = super::commands::named_by(words);
         self.are_users_stale |= names.is_empty();
+        self.stale_users.extend(names);
         self.queuing.extend(queuing);
     }
 

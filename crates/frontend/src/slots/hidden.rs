@@ -48,12 +48,11 @@ impl Hidden {
         let slot = key_slot(key);
         match (event, ImplicitDeletion::of_event(event)) {
             (_, Some(deletion)) => self.note(key, deletion),
+            _ if !self.fenced.contains(slot) || self.deletion_of(key).is_some() => {}
             // This is how a follower sees expiries and evictions behind a fence. It may lead when the fence ends.
-            (b"del" | b"hdel", _) if self.fenced.contains(slot) && self.deletion_of(key).is_none() => self
-                .note(
-                    key,
-                    if event == b"del" { ImplicitDeletion::Expired } else { ImplicitDeletion::Fields },
-                ),
+            (b"del", _) => self.note(key, ImplicitDeletion::Expired),
+            (b"hdel", _) => self.note(key, ImplicitDeletion::Fields),
+            (b"srem", _) => self.note(key, ImplicitDeletion::Members),
             _ => {}
         }
         self.slots.contains(slot)

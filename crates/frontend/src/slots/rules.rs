@@ -57,7 +57,7 @@ pub enum Rule {
     Spublish,
     FlushAll,
     FlushDb,
-    /// `SCAN`, `KEYS` and `RANDOMKEY`.
+    /// `SCAN`, `KEYS`, `RANDOMKEY` and `BLESS SCAN`.
     ListsKeys,
 }
 
@@ -73,7 +73,7 @@ impl Rule {
             "spublish" => Rule::Spublish,
             "flushall" => Rule::FlushAll,
             "flushdb" => Rule::FlushDb,
-            "scan" | "keys" | "randomkey" => Rule::ListsKeys,
+            "scan" | "keys" | "randomkey" | "bless|scan" => Rule::ListsKeys,
             _ => return None,
         })
     }

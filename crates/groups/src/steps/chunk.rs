@@ -8,6 +8,7 @@ use crate::call::{elements, malformed, text};
 use crate::records::{Form, Record};
 use redisraft_frontend::keyspace::Peek;
 use redisraft_frontend::keyspace::dump::is_time_series;
+use redisraft_model::dataset::blessing::Blessing;
 use redisraft_model::server::capabilities::module_names;
 use redisraft_net::client::CallError;
 
@@ -26,6 +27,7 @@ pub struct Chunk {
     pub records: Vec<u8>,
     work: usize,
     are_strings_plain: bool,
+    may_be_blessed: bool,
 }
 
 impl Chunk {
@@ -33,7 +35,12 @@ impl Chunk {
         let modules = server.call(0, &[b"MODULE", b"LIST"]).ok().as_ref().and_then(module_names);
         let are_strings_plain =
             modules.is_some_and(|all| all.iter().all(|it| KNOWN_MODULES.contains(&&it[..])));
-        Chunk { records: Vec::new(), work: 0, are_strings_plain }
+        Chunk {
+            records: Vec::new(),
+            work: 0,
+            are_strings_plain,
+            may_be_blessed: server.may_have_blessed_keys(0),
+        }
     }
 
     pub fn is_full(&self, max_work: usize) -> bool {
@@ -49,16 +56,22 @@ impl Chunk {
         let (mut strings, mut string_bytes, mut count) = (Vec::new(), 0, 0);
         while count < keys.len() && self.records.len() + string_bytes < MAX_BYTES {
             let key = keys[count].as_ref();
-            match server.peek(0, key) {
+            let peek = server.peek(0, key);
+            let is_blessed =
+                peek.is_some() && self.may_be_blessed && server.blessing(0, key) == Some(Blessing::Set);
+            match peek {
                 None => Record::Absent(key).encode(&mut self.records),
                 Some(Peek { expiry, string_bytes: Some(bytes @ ..=MAX_STRING_BYTES) })
-                    if self.are_strings_plain =>
+                    if self.are_strings_plain && !is_blessed =>
                 {
                     strings.push((key, expiry));
                     string_bytes += key.len() + bytes;
                 }
                 Some(Peek { expiry, .. }) => {
-                    let dump = server.call(0, &[b"DUMP", key])?;
+                    let dump = match server.call(0, &[b"DUMP", key])? {
+                        Reply::Bulk(dump) if is_blessed => Reply::Bulk(Blessing::Set.before(dump)),
+                        reply => reply,
+                    };
                     if dump.bytes().is_some_and(is_time_series) {
                         check_series(server, key)?;
                     }

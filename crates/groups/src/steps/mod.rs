@@ -253,6 +253,8 @@ fn store(server: &mut impl GroupServer, map: Map) {
         let events: &[(char, &CStr)] = match (deletion, is_gone) {
             (ImplicitDeletion::Fields, false) => &[('h', c"hexpired")],
             (ImplicitDeletion::Fields, true) => &[('h', c"hexpired"), ('g', c"del")],
+            (ImplicitDeletion::Members, false) => &[('s', c"sexpired")],
+            (ImplicitDeletion::Members, true) => &[('s', c"sexpired"), ('g', c"del")],
             (ImplicitDeletion::Expired, true) => &[('x', c"expired")],
             (ImplicitDeletion::Evicted, true) => &[('e', c"evicted")],
             (_, false) => &[], // it was rolled back

@@ -8,6 +8,7 @@ use crate::step::AttemptStep;
 use redisraft_frontend::keyspace::{EvictionGuard, Maxmemory};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{Ending, Map, Slots};
+use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_model::records::implicit_deletions::ImplicitDeletion;
 use redisraft_net::client::CallError;
 use redisraft_resp::key_slot;
@@ -190,9 +191,14 @@ impl Session {
                     match (form, expiry) {
                         (Form::String, None) => strings.extend([key, value]),
                         (Form::String, Some(expiry)) => write(&[b"SET", key, value, b"PXAT", expiry])?,
-                        (Form::Dump, _) => {
-                            write(&[b"RESTORE", key, expiry.unwrap_or(b"0"), value, b"REPLACE", b"ABSTTL"])?
-                        }
+                        (Form::Dump, _) => write(&[
+                            b"RESTORE",
+                            key,
+                            expiry.unwrap_or(b"0"),
+                            blessing::split(value).0,
+                            b"REPLACE",
+                            b"ABSTTL",
+                        ])?,
                     }
                     self.keys += 1;
                     self.largest.note(key, value);
@@ -205,8 +211,15 @@ impl Session {
         if let [_, key, value, ..] = strings[..] {
             server.write(0, Maxmemory::Respected, &strings).map_err(|error| refused(key, value, error))?;
         }
+        // A key that is overwritten keeps the blessing of its former copy.
+        let unblessed = server.may_have_blessed_keys(0).then_some(Blessing::Cleared);
         // After the writes, as each of them may have found its former copy expired.
         for record in records {
+            if let Record::Key { key, form, value, .. } = record
+                && let Some(wanted) = blessing::split(value).1.filter(|_| form == Form::Dump).or(unblessed)
+            {
+                server.bless(0, key, wanted).map_err(|error| refused(key, value, error))?;
+            }
             note_deletion(server, record);
         }
         self.puts += 1;

@@ -17,7 +17,7 @@ pub mod waiting;
 
 use crate::cluster::address::Addresses;
 use crate::dataset::digest::Digest;
-use crate::dataset::failures::{self, ModuleKeys};
+use crate::dataset::failures;
 use crate::dataset::rollback::{Key, KeyState, Unread};
 use crate::dataset::slices::{self, Order, Slice};
 use crate::effects::touched::{Touched, Words};
@@ -452,7 +452,6 @@ pub struct Bridge {
     /// See [`Bridge::begin_crash`].
     crash_is_untold: AtomicBool,
     pub touched: Touched,
-    pub module_keys: Mutex<Arc<ModuleKeys>>,
     /// Set once this server is in a group.
     pub relay: OnceLock<Relay>,
     pub group_messages: group_messages::GroupMessages,
@@ -511,7 +510,6 @@ impl Bridge {
             has_released: AtomicBool::new(false),
             crash_is_untold: AtomicBool::new(false),
             touched: Touched::default(),
-            module_keys: Mutex::default(),
             suspect_backups: backups::SuspectFiles::default(),
             findings: Default::default(),
             meters: Default::default(),

@@ -1,8 +1,21 @@
 //! The digest of a dataset, by which nodes compare their data.
 
+use sha1_smol::Sha1;
+
 pub const DIGEST_BYTES: usize = 20;
 /// The digest of a whole dataset, as the server computes it.
 pub type Digest = [u8; DIGEST_BYTES];
+
+/// Adds bytes as the server's `xorDigest` does. The order of such calls does not matter.
+pub fn xor(digest: &mut Digest, bytes: &[u8]) {
+    digest.iter_mut().zip(Sha1::from(bytes).digest().bytes()).for_each(|(sum, byte)| *sum ^= byte);
+}
+
+/// Adds bytes as the server's `mixDigest` does. The order of such calls matters.
+pub fn mix(digest: &mut Digest, bytes: &[u8]) {
+    xor(digest, bytes);
+    *digest = Sha1::from(*digest).digest().bytes();
+}
 
 /// The values of other modules that the server's digest leaves out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

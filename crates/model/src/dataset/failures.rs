@@ -4,8 +4,6 @@
 use super::rollback::{Key, Unread};
 use crate::bridge::Epoch;
 use redisraft_consensus::Index;
-use redisraft_resp::Effect;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -195,27 +193,6 @@ pub struct FailureStatus {
     pub losses: Losses,
 }
 
-/// Where the commands of other modules have their keys, by lower-case name.
-#[derive(Clone, Debug, Default)]
-pub struct ModuleKeys(pub BTreeMap<Vec<u8>, KeyPositions>);
-
-/// As in the reply of `COMMAND`. A negative `last` counts from the end.
-#[derive(Clone, Copy, Debug)]
-pub struct KeyPositions {
-    pub first: usize,
-    pub last: isize,
-    pub step: usize,
-}
-
-impl ModuleKeys {
-    /// Returns `None` unless the effect is a command of a module that declares its keys, and has them all.
-    pub fn of<'p>(&self, effect: &Effect<'p, '_>) -> Option<Vec<&'p [u8]>> {
-        let KeyPositions { first, last, step } = *self.0.get(&effect.name().to_ascii_lowercase())?;
-        let last = usize::try_from(last).ok().or(effect.len().checked_add_signed(last))?;
-        (first..=last).step_by(step.max(1)).map(|at| effect.argument(at)).collect()
-    }
-}
-
 /// Names as many of `keys` as fit into a [`Loss`] beside its other words.
 pub fn name_keys(keys: &[Key]) -> String {
     let mut names = Vec::new();
@@ -234,7 +211,6 @@ pub fn name_keys(keys: &[Key]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::timestamp::sample::entry;
 
     fn loss(number: u64) -> Loss {
         Loss { number, text: format!("text {number}") }
@@ -260,19 +236,5 @@ mod tests {
         assert_eq!(losses.open, (3..=10).map(loss).collect::<Vec<_>>());
         assert!(losses.acknowledge(9) && !losses.acknowledge(4) && !losses.add(&loss(9)));
         assert_eq!((&losses.open[..], losses.last_number()), (&[loss(10)][..], 10));
-    }
-
-    #[test]
-    fn the_keys_of_a_module_are_those_that_it_declares() {
-        let positions = |first, last, step| KeyPositions { first, last, step };
-        let table = [("m.one", positions(1, 1, 1)), ("m.pairs", positions(1, -1, 2))];
-        let table = ModuleKeys(table.into_iter().map(|(name, at)| (name.into(), at)).collect());
-        for (command, expected) in
-            [("M.ONE a b", Some("a")), ("m.pairs a 1 b 2", Some("a b")), ("M.ONE", None), ("M.NEW a", None)]
-        {
-            let payload = entry(command);
-            let keys = table.of(&redisraft_resp::effects(&payload).step().unwrap());
-            assert_eq!(keys.map(|keys| keys.join(&b' ')), expected.map(Vec::from), "{command}");
-        }
     }
 }

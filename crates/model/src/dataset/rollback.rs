@@ -1,5 +1,6 @@
 //! The keys that a deposed leader asks its leader for, and their states. `node/replication/rollback/` has the rules.
 
+use super::blessing;
 use redisraft_resp::encode_command;
 use std::fmt;
 
@@ -30,7 +31,7 @@ impl fmt::Display for Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyState {
     pub key: Key,
-    /// The reply of `DUMP`, or `None` if the key does not exist.
+    /// The reply of `DUMP` with its [`blessing`], or `None` if the key does not exist.
     pub dump: Option<Vec<u8>>,
     /// In milliseconds since 1970, or 0 if the key does not expire.
     pub expiry_ms: u64,
@@ -47,11 +48,14 @@ pub fn restoring(states: impl IntoIterator<Item = KeyState>) -> Vec<u8> {
     for KeyState { key: Key { database, name }, dump, expiry_ms } in states {
         select(&mut out, database);
         let expiry = expiry_ms.to_string();
-        match dump {
-            Some(dump) => encode_command(
-                &mut out,
-                &[b"RESTORE", &name, expiry.as_bytes(), &dump, b"REPLACE", b"ABSTTL"],
-            ),
+        match dump.as_deref().map(blessing::split) {
+            Some((dump, blessing)) => {
+                encode_command(
+                    &mut out,
+                    &[b"RESTORE", &name, expiry.as_bytes(), dump, b"REPLACE", b"ABSTTL"],
+                );
+                blessing.into_iter().for_each(|it| encode_command(&mut out, &it.command(&name)));
+            }
             None => encode_command(&mut out, &[b"DEL", &name]),
         }
     }
@@ -76,4 +80,25 @@ pub struct RollbackStatus {
     pub full: u64,
     /// The keys that are yet to be restored.
     pub pending_keys: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::blessing::Blessing;
+    use super::*;
+    use crate::records::timestamp::sample::entry;
+
+    #[test]
+    fn a_key_gets_its_blessing_after_its_value() {
+        let restored = "RESTORE k 0 dump REPLACE ABSTTL";
+        for (value, rest) in [
+            (b"dump".to_vec(), ""),
+            (Blessing::Set.before(b"dump".into()), ";BLESS SET k NO-EVICT"),
+            (Blessing::Cleared.before(b"dump".into()), ";BLESS CLEAR k NO-EVICT"),
+        ] {
+            let state =
+                KeyState { key: Key { database: 0, name: "k".into() }, dump: Some(value), expiry_ms: 0 };
+            assert_eq!(restoring([state]), entry(&format!("{restored}{rest}")));
+        }
+    }
 }

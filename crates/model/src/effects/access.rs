@@ -31,8 +31,9 @@ const NAME_BYTES: usize = 24;
 const ONE_KEY: &str = "append ardel ardelrange arinsert armset arring arseek arset bitfield decr decrby delex \
     delifeq expire expireat geoadd getdel getex getset hdel hexpire hexpireat hgetdel hgetex hincrby hincrbyfloat \
     hmset hpersist hpexpire hpexpireat hset hsetex hsetnx incr incrby incrbyfloat increx linsert lpop lpush lpushx \
-    lrem lset ltrim persist pexpire pexpireat pfadd psetex restore restore-asking rpop rpush rpushx sadd set setbit \
-    setex setnx setrange spop srem vadd vrem vsetattr xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex \
+    lrem lset ltrim persist pexpire pexpireat pfadd phdel phmset phpathdel phset psetex restore restore-asking \
+    rpop rpush rpushx sadd saddex set setbit setex setnx setrange spersist spexpireat spop srem \
+    vadd vrem vsetattr xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex \
     xidmprecord xnack xsetid xtrim zadd zincrby zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore";
 
 fn has_one_key(name: &[u8]) -> bool {
@@ -65,7 +66,10 @@ pub fn of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
         b"mset" => Access::Replaces(keys(1, end, 2)?),
         b"set" if end == 3 || end == 5 && is(3, "pxat") => Access::Replaces(key(1)?),
         name if has_one_key(name) => changes(key(1)?),
-        b"xgroup" => changes(key(2)?),
+        b"xgroup" | b"bless" => changes(key(2)?),
+        // Redis hides this command and `BITROAROP` from `COMMAND`.
+        b"bitconvert" => changes(key(1)?),
+        b"lmovem" | b"zmove" | b"zmovemember" => changes(keys(1, 3, 1)?),
         b"lmove" | b"rpoplpush" | b"smove" | b"rename" | b"renamenx" => changes(keys(1, 3, 1)?),
         // `PFCOUNT` stores the count in its key.
         b"pfcount" | b"pfmerge" => changes(keys(1, end, 1)?),
@@ -92,7 +96,7 @@ pub fn of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
             Access::Changes { written: key(1)?, read: keys(3, 3 + count(2)?, 1)? }
         }
         b"zrangestore" => Access::Changes { written: key(1)?, read: key(2)? },
-        b"bitop" => Access::Changes { written: key(2)?, read: keys(3, end, 1)? },
+        b"bitop" | b"bitroarop" => Access::Changes { written: key(2)?, read: keys(3, end, 1)? },
         _ => return None,
     })
 }
@@ -101,18 +105,41 @@ pub fn of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
 /// rules write to other keys.
 const MODULES_OF_ONE_KEY: [&[u8]; 6] = [b"json", b"bf", b"cf", b"cms", b"topk", b"tdigest"];
 
+/// The starts of the names of commands that reach keys which they do not declare: by the rules of TimeSeries, the indexes of
+/// Search, or in another database.
+const REACH_FURTHER: [&[u8]; 6] = [b"ts.", b"ft.", b"_ft.", b"raft.", b"move", b"copy"];
+
+/// Like [`of`], for a command that only this server knows. It is taken to use the keys that it declares, and no others.
+pub fn declared<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
+    let begins_with =
+        |start: &&[u8]| effect.name().get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start));
+    if effect.len() < 2 || REACH_FURTHER.iter().any(begins_with) {
+        return None;
+    }
+    let word = |at| effect.argument(at).unwrap_or_default();
+    let names =
+        |all: Vec<usize>| Vec::from_iter(all.into_iter().map(|at| (effect.database as u32, word(at))));
+    let [written, read] = keys::learned_positions(effect.len(), word)?.map(names);
+    (!written.is_empty()).then_some(Access::Changes { written, read })
+}
+
+/// Whether the effect is a command of a module that changes no key but its first argument.
+pub fn is_of_one_key_module(effect: &Effect) -> bool {
+    let module = effect.name().iter().position(|byte| *byte == b'.').map(|dot| &effect.name()[..dot]);
+    module.is_some_and(|module| MODULES_OF_ONE_KEY.iter().any(|it| module.eq_ignore_ascii_case(it)))
+}
+
 /// The keys that an effect may change, or `None` if that may be any key. This covers more effects than [`of`], because
 /// it does not matter here what an effect's result depends on.
 pub fn written<'p>(effect: &Effect<'p, '_>) -> Option<Vec<Name<'p>>> {
     let is_among = |word: &[u8], names: &[&[u8]]| names.iter().any(|name| word.eq_ignore_ascii_case(name));
     let (name, here) = (effect.name(), |key| (effect.database as u32, key));
-    let module = name.iter().position(|byte| *byte == b'.').map(|dot| &name[..dot]);
     match of(effect) {
         Some(Access::Nothing | Access::Note) => Some(Vec::new()),
         Some(Access::Unnamed) => effect.is("FUNCTION").then(Vec::new),
         Some(Access::Replaces(written) | Access::Changes { written, .. }) => Some(written),
         None if effect.is("JSON.MSET") => Some(effect.arguments().skip(1).step_by(3).map(here).collect()),
-        None if effect.is("GEOSEARCHSTORE") || module.is_some_and(|it| is_among(it, &MODULES_OF_ONE_KEY)) => {
+        None if effect.is("GEOSEARCHSTORE") || is_of_one_key_module(effect) => {
             Some(vec![here(effect.argument(1)?)])
         }
         None if is_among(name, &[b"sort", b"georadius", b"georadiusbymember"]) => {
@@ -124,8 +151,9 @@ pub fn written<'p>(effect: &Effect<'p, '_>) -> Option<Vec<Name<'p>>> {
                     .collect(),
             )
         }
-        // These reach other databases, and a module's command may change keys that it does not name.
-        None if is_among(name, &[b"move", b"copy"]) || module.is_some() || effect.len() < 2 => None,
+        None if let Some(Access::Changes { written, .. }) = declared(effect) => Some(written),
+        // These reach other databases.
+        None if is_among(name, &[b"move", b"copy"]) || effect.len() < 2 => None,
         None => {
             let word = |at| effect.argument(at).unwrap_or_default();
             let positions = keys::known_positions(effect.len(), word).filter(|all| !all.is_empty())?;
@@ -138,6 +166,7 @@ pub fn written<'p>(effect: &Effect<'p, '_>) -> Option<Vec<Name<'p>>> {
 mod tests {
     use super::*;
     use crate::records::timestamp::sample::entry;
+    use redisraft_resp::Reply;
 
     /// The access of an effect in database 2.
     fn described(command: &str) -> String {
@@ -213,6 +242,47 @@ mod tests {
         }
         for command in ["SWAPDB 0 1", "MOVE a 1 NEWER", "TS.ADD a 1 2", "NEWER a"] {
             assert_eq!(written(command), None, "{command}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_was_learned_changes_the_keys_that_it_declares() {
+        let text = |word: &str| Reply::Bulk(word.into());
+        let list = |words: &str| Reply::Array(words.split(' ').map(text).collect());
+        let part =
+            |kind: &str, spec: &str| Reply::Array(vec![text("type"), text(kind), text("spec"), list(spec)]);
+        let spec = |flags, at: &str| {
+            let (begin, find) =
+                (part("index", &format!("index {at}")), part("range", "lastkey 0 keystep 1 limit 0"));
+            Reply::Array(vec![
+                text("flags"),
+                list(flags),
+                text("begin_search"),
+                begin,
+                text("find_keys"),
+                find,
+            ])
+        };
+        let command = |name, flags, specs| {
+            let mut parts = vec![text(name), text("-2"), list(flags)];
+            parts.resize(8, Reply::Nil);
+            Reply::Array([parts, vec![Reply::Array(specs), Reply::Array(Vec::new())]].concat())
+        };
+        keys::learn(&Reply::Array(vec![
+            command("a.store", "write module", vec![spec("OW", "2"), spec("RO", "1")]),
+            command("a.some", "write module", vec![spec("RW incomplete", "1")]),
+            command("a.function", "write module movablekeys", vec![spec("RW", "1")]),
+            command("a.keyless", "write module", Vec::new()),
+            command("ts.add", "write module", vec![spec("RW", "1")]),
+        ]));
+        let changed = |command: &str| {
+            let payload = entry(command);
+            written(&redisraft_resp::effects(&payload).step().unwrap())
+                .map(|keys| Vec::from_iter(keys.iter().map(|it| it.1.to_vec())))
+        };
+        assert_eq!(changed("A.STORE from to value"), Some(vec![b"to".to_vec()]));
+        for command in ["A.SOME k", "A.FUNCTION k", "A.KEYLESS k", "TS.ADD k 1 2", "A.STORE from"] {
+            assert_eq!(changed(command), None, "{command}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! How the log says that the server has deleted a key or a field by itself, so that every node can announce that.
 //!
-//! The server replicates these deletions as `DEL`, `UNLINK` and `HDEL`, like those of clients. In the log one letter of the name
+//! The server replicates these deletions as `DEL`, `UNLINK`, `HDEL` and `SREM`, like those of clients. In the log one letter of the name
 //! is in lower case. That takes no byte, and every server and release executes the command as before. No client can forge it,
 //! because the capture spells its command anew.
 //!
@@ -10,6 +10,7 @@
 //! | `DeL`, `UnLINK` | the key was evicted |
 //! | `hDEL` | fields have expired |
 //! | `HdEL` | further fields have expired, under the event of the last `hDEL` |
+//! | `sREM`, `SrEM` | the same for the members of a set |
 
 use redisraft_net::limits::LONG_COMMAND_BYTES;
 use redisraft_resp::{Effect, effects};
@@ -22,6 +23,8 @@ pub enum ImplicitDeletion {
     Evicted,
     /// Fields of a hash have expired, perhaps all.
     Fields,
+    /// The same for the members of a set.
+    Members,
 }
 
 impl ImplicitDeletion {
@@ -31,6 +34,7 @@ impl ImplicitDeletion {
             ImplicitDeletion::Expired => b"expired",
             ImplicitDeletion::Evicted => b"evicted",
             ImplicitDeletion::Fields => b"hexpired",
+            ImplicitDeletion::Members => b"sexpired",
         }
     }
 
@@ -40,13 +44,24 @@ impl ImplicitDeletion {
             ImplicitDeletion::Expired => 'x',
             ImplicitDeletion::Evicted => 'e',
             ImplicitDeletion::Fields => 'h',
+            ImplicitDeletion::Members => 's',
         }
     }
 
+    /// Whether it deletes fields or members, and not keys.
+    pub fn is_of_fields(self) -> bool {
+        matches!(self, ImplicitDeletion::Fields | ImplicitDeletion::Members)
+    }
+
     pub fn of_event(event: &[u8]) -> Option<ImplicitDeletion> {
-        [ImplicitDeletion::Expired, ImplicitDeletion::Evicted, ImplicitDeletion::Fields]
-            .into_iter()
-            .find(|deletion| deletion.event() == event)
+        [
+            ImplicitDeletion::Expired,
+            ImplicitDeletion::Evicted,
+            ImplicitDeletion::Fields,
+            ImplicitDeletion::Members,
+        ]
+        .into_iter()
+        .find(|deletion| deletion.event() == event)
     }
 }
 
@@ -58,13 +73,15 @@ pub enum Cause {
     FurtherFields,
 }
 
-const SPELLINGS: [(&[u8], Cause); 6] = [
+const SPELLINGS: [(&[u8], Cause); 8] = [
     (b"dEL", Cause::ImplicitDeletion(ImplicitDeletion::Expired)),
     (b"uNLINK", Cause::ImplicitDeletion(ImplicitDeletion::Expired)),
     (b"DeL", Cause::ImplicitDeletion(ImplicitDeletion::Evicted)),
     (b"UnLINK", Cause::ImplicitDeletion(ImplicitDeletion::Evicted)),
     (b"hDEL", Cause::ImplicitDeletion(ImplicitDeletion::Fields)),
     (b"HdEL", Cause::FurtherFields),
+    (b"sREM", Cause::ImplicitDeletion(ImplicitDeletion::Members)),
+    (b"SrEM", Cause::FurtherFields),
 ];
 
 impl Cause {
@@ -72,7 +89,7 @@ impl Cause {
     #[inline]
     pub fn of(name: &[u8], bytes: usize) -> Option<Cause> {
         // The capture asks for every effect, and the last letter rules out nearly all.
-        name.last().filter(|letter| matches!(letter, b'L' | b'K'))?;
+        name.last().filter(|letter| matches!(letter, b'L' | b'K' | b'M'))?;
         let known = SPELLINGS.iter().find(|(spelling, _)| *spelling == name);
         known.filter(|_| bytes <= LONG_COMMAND_BYTES).map(|(_, cause)| *cause)
     }
@@ -107,8 +124,11 @@ pub fn messages(database: u64, event: &[u8], key: &[u8]) -> [(Vec<u8>, Vec<u8>);
 
 /// The words of a command with the server's own spelling, for programs that compare names.
 pub fn shown_words<'e, 'p>(effect: &'e Effect<'p, '_>) -> impl Iterator<Item = &'p [u8]> + 'e {
-    let own =
-        || [&b"DEL"[..], b"UNLINK", b"HDEL"].into_iter().find(|own| own.eq_ignore_ascii_case(effect.name()));
+    let own = || {
+        [&b"DEL"[..], b"UNLINK", b"HDEL", b"SREM"]
+            .into_iter()
+            .find(|own| own.eq_ignore_ascii_case(effect.name()))
+    };
     let name = Cause::of(effect.name(), effect.bytes.len()).and_then(|_| own());
     name.into_iter().chain(effect.arguments().skip(name.iter().count()))
 }

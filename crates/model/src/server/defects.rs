@@ -91,11 +91,8 @@ pub(super) fn has_short_lengths(server: Server) -> bool {
 
 /// One sentence with all defects of `server` and their cures, or `None` if none is known.
 pub fn warning(server: Server) -> Option<String> {
-    let describe = |defect: &Defect| {
-        let cure = defect.cure_for(server)?;
-        let caveat = if cure.is_checked() { "" } else { ", which the module does not support yet" };
-        Some(format!("{} (mended in {cure}{caveat})", defect.what))
-    };
+    let describe =
+        |defect: &Defect| Some(format!("{} (mended in {})", defect.what, defect.cure_for(server)?));
     let found: Vec<String> = DEFECTS.iter().filter_map(describe).collect();
     (!found.is_empty()).then(|| {
         format!(
@@ -117,7 +114,7 @@ mod tests {
     fn patch_number_decides_which_defects_are_named() {
         assert!(warning_of("redis 8.8.4").contains("16,378 bytes (mended in redis 8.8.5); XTRIM"));
         assert!(!warning_of("redis 8.8.5").contains("16,378"));
-        assert!(warning_of("redis 8.8.5").contains("redis 8.12.0, which the module does not support yet"));
+        assert!(warning_of("redis 8.8.5").contains("(mended in redis 8.12.0)"));
         assert!(warning_of("valkey 9.1.2").contains("(mended in valkey 9.1.3)"));
         for sound in ["valkey 9.1.5", "valkey 8.8.0", "redis 7.0.15", "redis 8.12.0"] {
             assert_eq!(warning_of(sound), "", "{sound}");

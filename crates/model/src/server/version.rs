@@ -46,8 +46,8 @@ impl Server {
 const FIRST_REDIS: [u32; 3] = [7, 0, 6];
 
 /// The newest minor releases whose internals the module was checked against.
-const NEWEST_REDIS: [u32; 2] = [8, 8];
-const NEWEST_VALKEY: [u32; 2] = [9, 1];
+const NEWEST_REDIS: [u32; 2] = [8, 12];
+const NEWEST_VALKEY: [u32; 2] = [9, 2];
 
 impl Server {
     pub fn is_checked(self) -> bool {

@@ -3,7 +3,7 @@
 //! A node may lag, so its own check proves nothing. The leader compares those rights with the ones at the end of its log.
 
 use super::rules::{Part, part};
-use super::{State, Word};
+use super::{State, Word, roles};
 use sha2::{Digest, Sha256};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +32,8 @@ impl State {
             hash.update((rule.len() as u64).to_le_bytes());
             hash.update(rule);
         }
+        let held = roles::held_by(&user.rules).filter(|_| roles::role_of(name).is_none());
+        held.for_each(|role| hash.update(self.rights_of(&role).unwrap_or(0).to_le_bytes()));
         Some(u64::from_le_bytes(hash.finalize()[..8].try_into().expect("eight bytes")).max(1))
     }
 }

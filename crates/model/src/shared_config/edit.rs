@@ -87,6 +87,7 @@ impl Edit {
             trial.users.insert(name.clone(), Some(User { born: 0, rules: tried }));
             change.items.users.insert(name.clone(), Some(user));
         }
+        state.check_roles(&self.items, &change.items)?;
         state.stamp(&mut change.items);
         Decision::within_limit(state, change, trial)
     }

@@ -16,6 +16,7 @@ mod checked_rights;
 mod edit;
 mod messages;
 pub mod profile;
+pub mod roles;
 pub mod rules;
 #[cfg(any(test, feature = "samples"))]
 mod sample;
@@ -35,14 +36,18 @@ pub type Word = Vec<u8>;
 /// The setting that turns sharing on. It is shared itself.
 pub const SWITCH: &str = "raft.share-config";
 
-/// The settings that `CONFIG SET` changes on all nodes. Every supported server has them.
-pub const SETTINGS: [&str; 21] = [
+/// Since Redis 8.12. It decides the type of a new bitmap.
+pub const ROARING: &str = "bitmap-default-roaring";
+
+/// The settings that `CONFIG SET` changes on all nodes. Every supported server has them, except [`ROARING`].
+pub const SETTINGS: [&str; 22] = [
     "maxmemory",
     "maxmemory-policy",
     "maxmemory-samples",
     "notify-keyspace-events",
     "proto-max-bulk-len",
     "acl-pubsub-default",
+    ROARING,
     "raft.election-timeout",
     "raft.request-timeout",
     "raft.quorum-reads",

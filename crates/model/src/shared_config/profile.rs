@@ -4,12 +4,13 @@ use redisraft_consensus::NodeId;
 use std::collections::BTreeMap;
 
 /// The settings that decide what the data is, or what clients learn of it, while their node leads.
-pub const COMPARED: [&str; 8] = [
+pub const COMPARED: [&str; 9] = [
     "maxmemory",
     "maxmemory-policy",
     "notify-keyspace-events",
     "proto-max-bulk-len",
     "databases",
+    super::ROARING,
     "raft.quorum-reads",
     "raft.once-retention-ms",
     "raft.once-max-size",

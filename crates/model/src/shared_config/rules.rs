@@ -4,7 +4,7 @@
 //! whatever covers its own commands, and newer servers add words that older ones refuse. Passwords become hashes before
 //! they leave the node at which they were given.
 
-use super::Word;
+use super::{Word, roles};
 use redisraft_text::hex;
 use sha2::{Digest, Sha256};
 
@@ -60,11 +60,12 @@ pub fn breaks_listing(rule: &[u8]) -> bool {
     })
 }
 
-/// Refuses a user that a server would take, but could not list, or save in a file that it can read again.
+/// Refuses a user or role that a server would take, but could not list, or save in a file that it can read again.
 pub fn check(name: &[u8], rules: &[Word]) -> Result<(), String> {
+    let (kind, name) = roles::role_of(name).map_or(("user", name), |role| ("role", role));
     if name.is_empty() || name.iter().any(is_quote_or_blank) {
         return Err(format!(
-            "the server cannot save a user named '{}': choose a name without quotes and blanks",
+            "the server cannot save a {kind} named '{}': choose a name without quotes and blanks",
             shown(name)
         ));
     }
@@ -73,7 +74,7 @@ pub fn check(name: &[u8], rules: &[Word]) -> Result<(), String> {
         let ends_early = |it: &[u8]| is_selector && it.ends_with(b")");
         if let Some(bad) = inner(rule).find(|it| it.iter().any(is_quote_or_blank) || ends_early(it)) {
             return Err(format!(
-                "the server cannot list or save the rule '{}' of the user '{}': use no quotes or blanks, and in a \
+                "the server cannot list or save the rule '{}' of the {kind} '{}': use no quotes or blanks, and in a \
                  selector no ')' at the end of a rule. In a pattern ? matches any character",
                 shown(bad),
                 shown(name)
@@ -113,6 +114,7 @@ pub enum Part {
     Channels,
     Commands,
     Selectors,
+    Roles,
     Other,
 }
 
@@ -144,6 +146,8 @@ fn meaning(rule: &[u8]) -> (Part, Effect) {
         [b'+' | b'-', ..] => (Part::Commands, Effect::Adds),
         b"clearselectors" => (Part::Selectors, Effect::Clears),
         [b'(', ..] => (Part::Selectors, Effect::Adds),
+        roles::NONE => (Part::Roles, Effect::Clears),
+        _ if roles::is_rule(rule) => (Part::Roles, Effect::Replaces),
         _ => (Part::Other, Effect::Adds),
     }
 }

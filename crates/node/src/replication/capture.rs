@@ -461,10 +461,12 @@ impl Capture {
 
     #[inline(always)]
     fn is_move(&self, command: &[u8], args: &[Range<usize>]) -> bool {
-        let [name, key, ..] = args else { return false };
-        self.stream_db == 0
-            && !self.hidden.is_empty()
-            && self.hidden.is_move(&command[name.clone()], &command[key.clone()])
+        if self.stream_db != 0 || self.hidden.is_empty() {
+            return false;
+        }
+        let word = |at: usize| args.get(at).map(|range| &command[range.clone()]);
+        let key = word(if word(0) == Some(b"BLESS") { 2 } else { 1 });
+        word(0).zip(key).is_some_and(|(name, key)| self.hidden.is_move(name, key))
     }
 
     fn append(&mut self, command: &[u8], is_move: bool) {

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! So an `HDEL` without a note waits for the first command that is no `HDEL` of its key: at the latest the mark of its turn. A
-//! client's `HDEL` has a note too, or it could be taken for the beginning of such a row.
+//! client's `HDEL` has a note too, or it could be taken for the beginning of such a row. The members of a set are treated as
+//! fields, with `SREM`.
 
 use redisraft_model::records::implicit_deletions::{Cause, ImplicitDeletion};
 use redisraft_net::limits::LONG_COMMAND_BYTES;
@@ -20,12 +21,12 @@ use std::ops::Range;
 
 /// The name of a note.
 pub const NOTE: &CStr = c"RAFT.LAPSE";
-/// The event of a client's deletion of fields.
-const ASKED: &[u8] = b"hdel";
+/// The events of a client's deletion of fields.
+const ASKED: [&[u8]; 2] = [b"hdel", b"srem"];
 
 /// The arguments of the note for a keyspace event, if it needs one.
 pub fn arguments(event: &[u8], key: &[u8]) -> Option<[String; 2]> {
-    (event == ASKED || ImplicitDeletion::of_event(event).is_some())
+    (ASKED.contains(&event) || ImplicitDeletion::of_event(event).is_some())
         .then(|| [String::from_utf8_lossy(event).into(), crc32fast::hash(key).to_string()])
 }
 
@@ -43,7 +44,7 @@ impl Subject {
         let [name, key, fields @ ..] = args else { return None };
         let is = |wanted: &[u8]| command[name.clone()].eq_ignore_ascii_case(wanted);
         let is_of_fields = !fields.is_empty();
-        let deletes = if is_of_fields { is(b"HDEL") } else { is(b"DEL") || is(b"UNLINK") };
+        let deletes = if is_of_fields { is(b"HDEL") || is(b"SREM") } else { is(b"DEL") || is(b"UNLINK") };
         deletes.then(|| Subject { database, key: crc32fast::hash(&command[key.clone()]), is_of_fields })
     }
 }
@@ -65,16 +66,12 @@ impl Causes {
     /// Takes a note by its arguments. Returns `None` if it is malformed.
     pub fn note<'w>(&mut self, database: u32, mut arguments: impl Iterator<Item = &'w [u8]>) -> Option<()> {
         let (event, key) = (arguments.next()?, number(arguments.next()?)?);
-        let deletion = if event == ASKED { None } else { Some(ImplicitDeletion::of_event(event)?) };
+        let deletion = if ASKED.contains(&event) { None } else { Some(ImplicitDeletion::of_event(event)?) };
         if std::mem::take(&mut self.is_next_taken) {
             self.expiring = None;
         } else {
             self.add(
-                Subject {
-                    database,
-                    key,
-                    is_of_fields: matches!(deletion, None | Some(ImplicitDeletion::Fields)),
-                },
+                Subject { database, key, is_of_fields: deletion.is_none_or(ImplicitDeletion::is_of_fields) },
                 deletion,
             );
         }
@@ -100,9 +97,12 @@ impl Causes {
     #[inline]
     pub fn must_wait(&mut self, database: u32, offset: u64, rest: &[u8], args: &[Range<usize>]) -> bool {
         let [name, key, _, ..] = args else { return false };
-        if &rest[name.clone()] != b"HDEL" || offset < self.seen_until {
-            return false;
-        }
+        let name = &rest[name.clone()];
+        let deletion = match name {
+            b"HDEL" if offset >= self.seen_until => ImplicitDeletion::Fields,
+            b"SREM" if offset >= self.seen_until => ImplicitDeletion::Members,
+            _ => return false,
+        };
         let key = &rest[key.clone()];
         let subject = Subject { database, key: crc32fast::hash(key), is_of_fields: true };
         if self.first_note(subject).is_some() {
@@ -110,14 +110,13 @@ impl Causes {
         }
         let mut walk = effects(rest);
         while let Some(next) = walk.step() {
-            if next.name() == b"HDEL" && next.argument(1) == Some(key) {
+            if next.name() == name && next.argument(1) == Some(key) {
                 continue;
             }
             self.seen_until = offset + next.offset as u64;
-            let is_of_row = next.argument(1) == Some(ImplicitDeletion::Fields.event())
-                && next.number(2) == Some(subject.key);
+            let is_of_row = next.argument(1) == Some(deletion.event()) && next.number(2) == Some(subject.key);
             if next.name() == NOTE.to_bytes() && is_of_row {
-                self.add(subject, Some(ImplicitDeletion::Fields));
+                self.add(subject, Some(deletion));
                 self.is_next_taken = true;
             }
             return false;

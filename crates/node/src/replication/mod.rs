@@ -305,7 +305,6 @@ impl Node {
         let is_current = raft.term_at(commit) == Some(raft.term())
             && (raft.role() == Role::Leader || commit >= self.reports.lag.leader_commit);
         let is_learner = self.membership.history.latest().0.get(&self.id).is_none_or(|member| !member.voting);
-        let modules = bridge.module_keys.lock().expect("no holder of this lock can panic").clone();
         let read = |index| match (index > raft.base().index).then(|| world.read_soon(index)) {
             Some(Ok(Some(entry))) if entry.kind == Kind::Normal => Read::Commands(entry.payload),
             Some(Ok(Some(_))) => Read::Commands(Bytes::new()),
@@ -322,7 +321,6 @@ impl Node {
             applied: bridge.applied(),
             is_joining: is_learner && !self.settings.node_role().declines_vote,
             skips: self.settings.skip_failing_commands,
-            modules: &modules,
             is_of_another_module: &|name| bridge.touched.is_of_another_module(name),
             bytes_at: &|index| if index > raft.base().index { raft.bytes_at(index) } else { 0 },
             read: &read,

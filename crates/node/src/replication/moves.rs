@@ -16,8 +16,8 @@ pub const DATABASE: u32 = 1;
 pub const BEGIN: &[u8] = b"__raft_move_begin__";
 pub const END: &[u8] = b"__raft_move_end__";
 
-/// What a move, an expiry and an eviction are replicated as. The first argument of each is a key.
-const WRITES: [&[u8]; 6] = [b"MSET", b"SET", b"RESTORE", b"UNLINK", b"DEL", b"HDEL"];
+/// What a move, an expiry and an eviction are replicated as. The first argument of each is a key, except in `BLESS`.
+const WRITES: [&[u8]; 8] = [b"MSET", b"SET", b"RESTORE", b"UNLINK", b"DEL", b"HDEL", b"SREM", b"BLESS"];
 /// The module's own keys have no slot.
 pub const OWN_PREFIX: &[u8] = b"__raft_";
 

@@ -143,8 +143,10 @@ fn names_no_other_key(effect: &Effect) -> bool {
     match access::of(effect) {
         Some(Access::Changes { read, .. }) => read.is_empty(),
         Some(_) => true,
-        // It is a module's command, or one of the server's that store a result.
-        None => effect.name().contains(&b'.') && !effect.is("CMS.MERGE") && !effect.is("TDIGEST.MERGE"),
+        // It is a module's command, one of the server's that store a result, or a newer one.
+        None => {
+            access::is_of_one_key_module(effect) && !effect.is("CMS.MERGE") && !effect.is("TDIGEST.MERGE")
+        }
     }
 }
 

@@ -46,11 +46,9 @@ fn has_writes(effects: &[u8]) -> bool {
         .any(|access| !matches!(access, Some(Access::Nothing | Access::Note)))
 }
 
-fn hash_with_expired_fields(heard: &Heard) -> Option<(u64, &[u8])> {
-    let Heard::ImplicitDeletion { database, deletion: ImplicitDeletion::Fields, key } = heard else {
-        return None;
-    };
-    Some((*database, key))
+fn key_with_expired_fields(heard: &Heard) -> Option<(u64, &[u8])> {
+    let Heard::ImplicitDeletion { database, deletion, key } = heard else { return None };
+    deletion.is_of_fields().then_some((*database, key))
 }
 
 /// Adds the notifications of an entry to its messages and implicit deletions, which are `heard`. Writes without a
@@ -71,7 +69,7 @@ pub(super) fn with_notifications(heard: &[Heard], effects: &[u8], control_record
     let (deletions, mut all): (Vec<_>, Vec<_>) =
         heard.iter().cloned().partition(|it| matches!(it, Heard::ImplicitDeletion { .. }));
     // At the end of a move of slots the leader announces fields that have expired earlier, so these events have no effect.
-    let has_effect: BTreeSet<(u64, &[u8])> = heard.iter().filter_map(hash_with_expired_fields).collect();
+    let has_effect: BTreeSet<(u64, &[u8])> = heard.iter().filter_map(key_with_expired_fields).collect();
     let is_only_recorded =
         |database, key: &[u8]| ends_split.is_none() && !has_effect.contains(&(database, key));
     let mut deletions = deletions.into_iter().peekable();
@@ -81,7 +79,7 @@ pub(super) fn with_notifications(heard: &[Heard], effects: &[u8], control_record
             Item::Event { class, database, event, key } => {
                 let (database, key) = (database.into(), key.to_vec());
                 match ImplicitDeletion::of_event(event) {
-                    Some(deletion @ ImplicitDeletion::Fields) if is_only_recorded(database, &key) => {
+                    Some(deletion) if deletion.is_of_fields() && is_only_recorded(database, &key) => {
                         Some(Heard::ImplicitDeletion { database, deletion, key })
                     }
                     // Every other implicit deletion is already known from the effects. The record only gives its

@@ -8,6 +8,7 @@ use redisraft_frontend::keyspace::dump::is_time_series;
 use redisraft_frontend::keyspace::{Cursor, Scan};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{self, Map, Slots};
+use redisraft_model::dataset::blessing;
 use redisraft_resp::{Reply, key_slot};
 use std::collections::BTreeMap;
 
@@ -73,12 +74,16 @@ pub fn copy_keys(
         let mut series = Vec::new();
         from.visit_keys(0, keys, &mut |records: &[(Record, u64)]| {
             let expiries: Vec<String> = records.iter().map(|(record, _)| record.expiry.to_string()).collect();
-            let mut commands: Vec<Vec<&[u8]>> = Vec::new();
+            let (mut commands, mut blessings): (Vec<Vec<&[u8]>>, _) = (Vec::new(), Vec::new());
             for ((Record { key, value, .. }, _), expiry) in records.iter().zip(&expiries) {
                 series.extend(is_time_series(value).then(|| key.to_vec()));
-                commands.push(vec![b"RESTORE", key, expiry.as_bytes(), value, b"REPLACE", b"ABSTTL"]);
+                let (dump, blessing) = blessing::split(value);
+                commands.push(vec![b"RESTORE", key, expiry.as_bytes(), dump, b"REPLACE", b"ABSTTL"]);
+                blessings.extend(blessing.map(|it| it.command(key).to_vec()));
             }
-            to.pipeline(&commands).map(drop)
+            to.pipeline(&commands)?;
+            // A key may have expired meanwhile.
+            to.pipeline_with_errors(&blessings).map(drop)
         })?;
         series.iter().try_for_each(|key| check_series(from, key))
     })?;

@@ -7,11 +7,12 @@ use crate::receipt::Receipt;
 use redisraft_config::removed_commands::Feature;
 use redisraft_frontend::keyspace::{LocalRedis, Maxmemory, Page, Scan};
 use redisraft_frontend::slots::{self, Map};
+use redisraft_model::dataset::blessing::Blessing;
 use redisraft_model::status::Status;
 use redisraft_resp::{Reply, info_field};
 use std::sync::Arc;
 
-/// The reply of `DUMP`, and when the key expires.
+/// The reply of `DUMP` with its blessing, and when the key expires.
 pub type Value = (Vec<u8>, u64);
 
 /// The leader's server. An implementation provides the first three methods.
@@ -57,6 +58,7 @@ pub trait Dataset: LocalRedis {
 
     fn value(&self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
         let Some(dump) = self.call(database, &[b"DUMP", key])?.into_bytes() else { return Ok(None) };
+        let dump = self.blessing(database, key).unwrap_or(Blessing::Cleared).before_if_set(dump);
         Ok(Some((dump, self.call(database, &[b"PEXPIRETIME", key])?.number().unwrap_or(0))))
     }
 

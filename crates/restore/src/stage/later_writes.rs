@@ -12,13 +12,18 @@ use crate::step::MALFORMED;
 use redisraft_frontend::keyspace::Cursor;
 use redisraft_frontend::keyspace::dump::{fingerprint, hash, registers};
 use redisraft_frontend::replay::modules::MODULE_TYPE;
+use redisraft_model::dataset::blessing;
 use std::collections::BTreeMap;
 
 /// The fingerprint and the expiry of a key that exists. `PFCOUNT` changes neither.
 type Version = Option<([u8; 8], u64)>;
 
 fn version(value: Option<Value>) -> Version {
-    let read = |dump: &[u8]| registers(dump).map_or_else(|| fingerprint(dump), |it| hash(&it).to_le_bytes());
+    let read = |dump: &[u8]| match (registers(blessing::split(dump).0), dump.first()) {
+        // The first byte tells whether the key is blessed.
+        (Some(registers), Some(first)) => (hash(&registers) ^ u64::from(*first)).to_le_bytes(),
+        _ => fingerprint(dump),
+    };
     value.map(|(dump, expiry)| (read(&dump), expiry))
 }
 

@@ -21,6 +21,7 @@ use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_same};
 use redisraft_frontend::keyspace::{Cursor, EvictionGuard};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::Slots;
+use redisraft_model::dataset::blessing::{self, Blessing};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 pub const SEAL_KEY: &[u8] = b"__raft_restore__";
@@ -78,7 +79,10 @@ pub fn is_kept(key: &[u8]) -> bool {
 }
 
 fn put(data: &mut impl Dataset, database: u32, key: &[u8], dump: &[u8], expiry: u64) -> Result<(), String> {
-    data.force(database, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"REPLACE", b"ABSTTL"])
+    let (dump, blessing) = blessing::split(dump);
+    data.force(database, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"REPLACE", b"ABSTTL"])?;
+    let wanted = blessing.or(data.has_blessings().then_some(Blessing::Cleared));
+    wanted.map_or(Ok(()), |wanted| data.bless(database, key, wanted))
 }
 
 fn empty(data: &mut impl Dataset, database: u32, written: &Written) -> Result<(), String> {
@@ -379,7 +383,10 @@ impl Begun {
         let (records, length) = Record::decode_all(&self.held)?;
         for Record { database, key, expiry, value } in records {
             let spare = self.spares.get(&database).ok_or(MALFORMED)?;
-            match data.force(*spare, &[b"RESTORE", key, expiry.to_string().as_bytes(), value, b"ABSTTL"]) {
+            let (dump, blessing) = blessing::split(value);
+            let restored =
+                data.force(*spare, &[b"RESTORE", key, expiry.to_string().as_bytes(), dump, b"ABSTTL"]);
+            match restored.and_then(|()| blessing.map_or(Ok(()), |it| data.bless(*spare, key, it))) {
                 Ok(()) => {}
                 // `SCAN` may name a key twice.
                 Err(error) if error.starts_with("BUSYKEY") => {}

@@ -14,7 +14,7 @@ pub type Written = BTreeSet<(u32, Vec<u8>)>;
 pub struct Watch {
     /// The databases that were found without a seal, and have had no event of that key since.
     unsealed: BTreeSet<u32>,
-    /// The hash whose fields have expired in the last event. Its `del` follows if no field is left.
+    /// The key whose fields or members have expired in the last event. Its `del` follows if no field is left.
     expiring: Option<(u32, Vec<u8>)>,
     /// What clients have written to spare databases.
     pub written: Written,
@@ -43,7 +43,7 @@ impl Watch {
         match event {
             b"keymiss" => return false,
             b"expired" | b"evicted" => {}
-            b"hexpired" => self.expiring = Some((database, key.to_vec())),
+            b"hexpired" | b"sexpired" => self.expiring = Some((database, key.to_vec())),
             b"del" if expiring.is_some_and(|(at, hash)| (at, &hash[..]) == (database, key)) => {}
             _ if may_be_of_client => {
                 self.written.insert((database, key.to_vec()));

@@ -1,7 +1,7 @@
 //! Examines a dump that an administrator has named. Any server may have written the dump, and any tool may have copied
 //! it.
 //!
-//! A server stops reading at the end of a dump, and ignores the bytes after it. `redis-cli --rdb -` leaves the mark of
+//! Most servers stop reading at the end of a dump, and ignore the bytes after it. `redis-cli --rdb -` leaves the mark of
 //! the transfer there. So if a file does not end with its checksum, the end of the dump is searched for.
 
 use super::dump::{END, MAGIC_AND_VERSION, MAGICS, VALKEY_STREAM, packing};

@@ -3,9 +3,8 @@
 //! The command logs in and changes the protocol, so the module cannot run it in the client's place. It takes the role from whether
 //! the server has a master's host. So its function is wrapped, and that pointer is null meanwhile.
 
-use super::function;
 use super::notifications::numbers_of_server;
-use super::procedures::{self, Procedure};
+use super::procedures::{Command, Procedure};
 use crate::redis::sys::api::{Ctx, Locked, info};
 use crate::redis::sys::probes;
 use std::ffi::c_int;
@@ -22,8 +21,11 @@ static FOUND: Locked<Option<Found>> = Locked::new();
 
 /// From now on `says_master` decides at each `HELLO`. The pointer can only be found on a replica, so on a master this does nothing.
 pub fn disguise(ctx: &Ctx, says_master: impl Fn() -> bool + 'static) {
-    if FOUND.get().is_none() && ctx.is_replica() {
-        let found = find(ctx, Box::new(says_master)).map_err(|error| {
+    if FOUND.get().is_none()
+        && ctx.is_replica()
+        && let Some(command) = Command::find(c"hello")
+    {
+        let found = find(ctx, command, Box::new(says_master)).map_err(|error| {
             probes::degrade("hello", format!("HELLO shows this node as a replica: {error}"))
         });
         FOUND.get_or_init(|| found.ok());
@@ -31,19 +33,19 @@ pub fn disguise(ctx: &Ctx, says_master: impl Fn() -> bool + 'static) {
 }
 
 /// The host stands before the master's port and `repl-timeout`. The proof is that the server calls itself a master without it.
-fn find(ctx: &Ctx, says_master: Box<dyn Fn() -> bool>) -> Result<Found, String> {
+fn find(ctx: &Ctx, command: Command, says_master: Box<dyn Fn() -> bool>) -> Result<Found, String> {
     let port = info::field::<c_int>(ctx, "replication", "master_port");
     let port = port.or_else(|| info::field(ctx, "replication", "primary_port"));
     let timeout = ctx.config_get("repl-timeout")?.parse::<c_int>().ok();
-    // SAFETY: each place is within `server`, and the main thread puts the pointer back at once. Every command has this signature.
+    // SAFETY: each place is within `server`, and the main thread puts the pointer back at once.
     unsafe {
         let numbers = numbers_of_server()?;
         let fits = |four: &&[*mut c_int]| (Some(four[2].read()), Some(four[3].read())) == (port, timeout);
         let mut hosts = numbers.windows(4).filter(fits).map(|four| four[0].cast::<usize>());
         let host = hosts.find(|host| host.is_aligned() && without(*host, || !ctx.is_replica()));
         let host = host.ok_or("cannot find the master's host in this server's memory")?;
-        let own = function(c"helloCommand")?;
-        procedures::replace(c"hello", own, hello)?;
+        let own = command.procedure();
+        command.replace(hello);
         Ok(Found { host, own, says_master })
     }
 }

@@ -12,13 +12,16 @@ use std::sync::OnceLock;
 
 type Step = unsafe extern "C" fn();
 type Enter = unsafe extern "C" fn(sets_time: c_int, time_us: i64);
-type NewList = unsafe extern "C" fn() -> usize;
-type FeedSlaves = unsafe extern "C" fn(replicas: usize, database: c_int, *mut *mut RedisModuleString, c_int);
+type FeedSlaves =
+    unsafe extern "C" fn(replicas: *const usize, database: c_int, *mut *mut RedisModuleString, c_int);
 type FeedReplicas = unsafe extern "C" fn(database: c_int, *mut *mut RedisModuleString, c_int);
 
+/// An empty list of the server, which has six words. Redis asks its list of replicas only whether it is empty, and only if
+/// there is no backlog.
+static NO_REPLICAS: [usize; 16] = [0; 16];
+
 enum Feed {
-    /// Redis asks this list only whether it is empty, and only if there is no backlog.
-    Redis(FeedSlaves, usize),
+    Redis(FeedSlaves),
     Valkey(FeedReplicas),
 }
 
@@ -39,7 +42,7 @@ fn functions() -> &'static Functions {
 
 /// Finds the server's functions at load.
 pub fn find() -> Result<(), String> {
-    // SAFETY: these are the signatures in all servers that export the names. The list is never freed.
+    // SAFETY: these are the signatures in all servers that export the names.
     let functions = unsafe {
         let (unit, replicate) = match api::is_since_7_2() {
             true => (
@@ -50,7 +53,7 @@ pub fn find() -> Result<(), String> {
         };
         let feed = match function(c"replicationFeedReplicas") {
             Ok(feed) => Feed::Valkey(feed),
-            Err(_) => Feed::Redis(function(c"replicationFeedSlaves")?, function::<NewList>(c"listCreate")?()),
+            Err(_) => Feed::Redis(function(c"replicationFeedSlaves")?),
         };
         Functions { unit, replicate: function(replicate)?, feed }
     };
@@ -109,7 +112,7 @@ fn feed(database: c_int, name: &[u8], arguments: &[impl AsRef<[u8]>]) {
     // SAFETY: the server's main thread. The words are copied.
     unsafe {
         match functions().feed {
-            Feed::Redis(feed, replicas) => feed(replicas, database, argv, argc),
+            Feed::Redis(feed) => feed(NO_REPLICAS.as_ptr(), database, argv, argc),
             Feed::Valkey(feed) => feed(database, argv, argc),
         }
     }

@@ -1,30 +1,29 @@
 //! Everything that the module uses of the server outside the module API. `tests/tidy.rs` checks that the list of
 //! symbols is complete, and `scripts/checks/internals.py` compares what the table names between two source trees.
 //!
-//! Checked against the sources of Redis 7.0, 7.2, 7.4, 8.0, 8.6 and 8.8, and of Valkey 8.0, 8.1, 9.0 and 9.1.
+//! Checked against the sources of Redis 7.0, 7.2, 7.4, 8.0 and 8.6 to 8.12, and of Valkey 8.0 to 9.2.
 //!
 //! | file | symbols | layouts |
 //! |---|---|---|
-//! | `symbols.rs` | `lookupClientByID`, `protectClient`, `unprotectClient`, `prepareClientToWrite`, `authRequired`, `unblockClientOnError`, `rdbSave`, `multiCommand`, `discardTransaction`, `initClientMultiState`, `watchForKey`, `selectDb`, `trackingInvalidateKeysOnFlush` | |
-//! | `marks.rs` | `enterExecutionUnit`, `exitExecutionUnit`, `postExecutionUnitOperations`, `propagatePendingCommands`, `replicationFeedReplicas`, `replicationFeedSlaves`, `listCreate` | |
+//! | `symbols.rs` | `lookupClientByID`, `protectClient`, `unprotectClient`, `prepareClientToWrite`, `authRequired`, `unblockClientOnError`, `rdbSave`, `getDecodedObject`, `discardTransaction`, `initClientMultiState`, `watchForKey`, `selectDb`, `trackingInvalidateKeysOnFlush` | |
+//! | `marks.rs` | `enterExecutionUnit`, `exitExecutionUnit`, `postExecutionUnitOperations`, `propagatePendingCommands`, `replicationFeedReplicas`, `replicationFeedSlaves` | |
 //! | `placeholder.rs` | `addReplyDeferredLen`, `setDeferredReply`, `addReplyProto`, `dupClientReplyValue` | `listNode`, `clientReplyBlock` |
 //! | `io_jobs.rs` | of Valkey 9: `resetClientIOState`, `waitForClientIO`, `postWriteToClient`, `_writeToClient`, `createClient`, `freeClient` | the states of a client's jobs, and the length of its last write |
 //! | `thread_reads.rs` | of Valkey 9: `freePrefetchCommandsBatch`; of Redis 7: `loadServerConfigFromString` | |
 //! | `unparsed_input.rs` | of Valkey 9: `inMainThread`, `canParseCommand`, `queueClientForReprocessing` | |
-//! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxFree`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
+//! | `tracking.rs` | `TrackingTable`, `TrackingTableTotalItems`, `raxNew`, `raxTryInsert`, `sendTrackingMessage` | the table of tracked keys |
 //! | `sender.rs` | `server` | `RedisModuleCommandFilterCtx`; the current client in `server`, and a client's id |
 //! | `error_count.rs` | `server` | the count of error replies in `server` |
 //! | `paused_expiry.rs` | `isPausedActions`, `pauseActions` | the bits of a pause |
-//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer`, `moveCommand`, `copyCommand` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a `RedisModuleCtx`, and its database |
-//! | `hello.rs` | `helloCommand` | the master's host, its port and `repl-timeout` in `server` |
-//! | `procedures.rs` | `lookupCommandByCString` | the function of a command |
-//! | `scans.rs` | `scanCommand`, `hscanCommand`, `sscanCommand`, `zscanCommand`, `addReplyError`, `createClient`, `replaceClientCommandVector` | the words of a client's command |
+//! | `notifications/` | `server`; on Valkey `commitDeferredReplyBuffer` | the flags of `notify-keyspace-events` in `server`; on Valkey the client of a `RedisModuleCtx`, and its database |
+//! | `hello.rs` | | the master's host, its port and `repl-timeout` in `server` |
+//! | `procedures.rs` | `lookupCommandByCString` | the function and the handler in `redisCommand` |
 //! | `client_flags.rs` | `protectClient` | the flags of a client |
-//! | `idle_time.rs` | `createClient`, `freeClient`, `catClientInfoString`, `sdsempty`, `sdsfree` | the time of a client's last interaction |
+//! | `idle_time.rs` | | the time of a client's last interaction |
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
-//! | `digest.rs` | `xorDigest`, `mixDigest`, `mixStringObjectDigest`, `xorObjectDigest`, `removeExpire` | `RedisModuleKey` |
-//! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `getDecodedObject`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of a `redisObject`, the headers of `sds`, such as `sdshdr8`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
-//! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
+//! | `digest.rs` | `xorObjectDigest` | `RedisModuleKey` |
+//! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `blessIsNoEvict`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of a `redisObject`, the headers of `sds`, such as `sdshdr8`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
+//! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `connTcpSocketIsClosing`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/reserved_connections.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
 //! | `../process/crash.rs` | `zmalloc_set_oom_handler`, `redisOutOfMemoryHandler`, `serverOutOfMemoryHandler` | |
@@ -46,13 +45,13 @@ pub mod digest;
 pub mod error_count;
 pub mod hello;
 pub mod idle_time;
+pub mod interception;
 pub mod io_jobs;
 pub mod marks;
 pub mod notifications;
 pub mod paused_expiry;
 pub mod placeholder;
-mod procedures;
-pub mod scans;
+pub mod procedures;
 pub mod sender;
 pub mod symbols;
 pub mod thread_reads;

@@ -18,7 +18,6 @@ use std::cell::{RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::ffi::c_void;
 use std::mem::offset_of;
-use std::ops::Range;
 use std::ptr::null_mut;
 use std::sync::OnceLock;
 
@@ -33,15 +32,13 @@ struct Functions {
     append: Append,
     /// The `size` of a block that fills the allocation of a [`StandIn`].
     size: usize,
-    /// The size of a block's header. The block's bytes begin up to seven bytes earlier, in the header's padding.
-    header: usize,
 }
 
 static FUNCTIONS: OnceLock<Functions> = OnceLock::new();
 
 /// Finds the server's functions at load.
 pub fn find() -> Result<(), String> {
-    let (header, size) = measure_blocks()?;
+    let size = measure_blocks()?;
     // SAFETY: the functions have these signatures in Redis since 7.0 and in Valkey.
     let functions = unsafe {
         Functions {
@@ -49,7 +46,6 @@ pub fn find() -> Result<(), String> {
             fill: function::<Fill>(c"setDeferredReply")?,
             append: function::<Append>(c"addReplyProto")?,
             size,
-            header,
         }
     };
     FUNCTIONS.get_or_init(|| functions);
@@ -58,8 +54,8 @@ pub fn find() -> Result<(), String> {
 
 /// When Valkey 9.1 frees a block, it tells its allocator the block's length: the header plus `size`. A wrong length
 /// puts the memory into the wrong bin. To measure the header, the server copies blocks of several sizes: the header is
-/// the smallest difference between a copy's allocation and its `size`. Returns the header, and the `size` of a stand-in.
-fn measure_blocks() -> Result<(usize, usize), String> {
+/// the smallest difference between a copy's allocation and its `size`. Returns the `size` of a stand-in.
+fn measure_blocks() -> Result<usize, String> {
     // SAFETY: the function has this signature in all servers, and reads a header and `size` bytes. The copies are ours.
     unsafe {
         let duplicate = function::<Duplicate>(c"dupClientReplyValue")?;
@@ -76,7 +72,7 @@ fn measure_blocks() -> Result<(usize, usize), String> {
         let header =
             (0..size_of::<StandIn>()).map(excess).min().filter(|it| *it <= offset_of!(StandIn, node));
         let header = header.ok_or("the replies of this server differ from those that the module knows: use a version that docs/compatibility.md lists")?;
-        Ok((header, measure(api!(RedisModule_Alloc)(size_of::<StandIn>())) - header))
+        Ok(measure(api!(RedisModule_Alloc)(size_of::<StandIn>())) - header)
     }
 }
 
@@ -99,60 +95,6 @@ pub fn append_reply(id: u64, reply: &[u8]) {
 /// The caller may add a reply to this client, which may be that of a script or a module.
 pub(super) unsafe fn append_to(client: *const c_void, reply: &[u8]) {
     (functions().append)(client, reply.as_ptr(), reply.len());
-}
-
-/// The first bytes of the array that begins in the first of these blocks, behind some bytes of headers.
-///
-/// # Safety
-/// These are consecutive blocks of a client's output, and `'a` ends before the server uses them.
-unsafe fn first_bytes<'a>(blocks: &[*mut u8]) -> Vec<&'a mut u8> {
-    /// Enough for the headers of any server, and for the start of a reply.
-    const SHOWN: usize = 96;
-    /// `size` and `used`.
-    const COUNTS: usize = size_of::<[usize; 2]>();
-    let Some(&first) = blocks.first() else { return Vec::new() };
-    let (header, used) = (functions().header, |block: *mut u8| block.cast::<[usize; 2]>().read()[1]);
-    let bytes = |block: *mut u8, at: usize, length: usize| {
-        std::slice::from_raw_parts_mut(block.add(at), length.min(SHOWN))
-    };
-    // Where the bytes of a block begin, unless they have headers of their own.
-    let offset = (COUNTS..=header).find(|at| used(first) >= 4 && bytes(first, *at, 4) == b"*2\r\n");
-    match offset {
-        // Redis 8.12 reserves a place for the cursor of `ZSCAN`, which then goes on in the next block.
-        Some(offset) => {
-            blocks.iter().flat_map(|block| bytes(*block, offset, used(*block))).take(SHOWN).collect()
-        }
-        None => bytes(first, COUNTS, header + used(first) - COUNTS).iter_mut().collect(),
-    }
-}
-
-/// Runs a `command`, and replaces the start of its reply by bytes that are at least as many. `edit` gets the first bytes of
-/// the reply behind some bytes of headers, and returns the place of the old start and the new one.
-///
-/// A reserved place makes the server begin a new block for the reply. The end of the new start overwrites the old one, and
-/// the rest fills that place. So no length of a block changes behind the server's back.
-///
-/// # Safety
-/// The client is running a command, and `command` adds its reply.
-pub(super) unsafe fn with_longer_start(
-    client: *const c_void,
-    command: impl FnOnce(),
-    edit: impl FnOnce(&[u8]) -> Option<(Range<usize>, Vec<u8>)>,
-) {
-    let node = (functions().reserve)(client);
-    command();
-    // A client may take no replies, or no more of them.
-    let nodes = std::iter::successors(node.as_ref(), |node| node.next.as_ref()).skip(1);
-    let blocks = nodes.map(|node| node.block.cast::<u8>()).take_while(|block| !block.is_null());
-    let mut places = first_bytes(&Vec::from_iter(blocks.take(3)));
-    let mut first = Vec::new();
-    if let Some((old, new)) = edit(&Vec::from_iter(places.iter().map(|byte| **byte))) {
-        let excess = new.len().checked_sub(old.len()).expect("the new start is not shorter");
-        places[old].iter_mut().zip(&new[excess..]).for_each(|(place, byte)| **place = *byte);
-        first = new;
-        first.truncate(excess);
-    }
-    (functions().fill)(client, node, first.as_ptr(), first.len());
 }
 
 /// A `listNode` in the list of a client's replies.

@@ -7,12 +7,13 @@
 //! since 7.0, so the module calls `rdbSave`, which takes one.
 //!
 //! A `MULTI` or `WATCH` that has waited for a leader resumes in a module callback, where no command can begin a
-//! transaction for the client. So the module calls `multiCommand`, `initClientMultiState` and `watchForKey`, as the
+//! transaction for the client. So the module calls the function of `MULTI`, `initClientMultiState` and `watchForKey`, as the
 //! server's own commands do. `discardTransaction` ends a transaction whose `EXEC` must not run.
 //!
 //! The reply to a forwarded `EXEC` can change its client's database. It comes outside of any command of that client, so
 //! the module calls `selectDb`.
 
+use super::procedures::Command;
 use super::{function, placeholder, tracking};
 use crate::redis::sys::api::fork::Child;
 use crate::redis::sys::api::{self, Str};
@@ -39,7 +40,7 @@ struct Symbols {
     /// Since Redis 7.2.
     unblock: Option<Unblock>,
     save: Save,
-    multi: Act,
+    decoded: unsafe extern "C" fn(*mut RedisModuleString) -> *mut RedisModuleString,
     discard: Act,
     make_watching: Act,
     watch: Watch,
@@ -61,7 +62,7 @@ pub fn find() -> Result<(), String> {
             must_log_in: function(c"authRequired")?,
             unblock: function(c"unblockClientOnError").ok(),
             save: function(c"rdbSave")?,
-            multi: function(c"multiCommand")?,
+            decoded: function(c"getDecodedObject")?,
             discard: function(c"discardTransaction")?,
             make_watching: function(c"initClientMultiState")?,
             watch: function(c"watchForKey")?,
@@ -110,6 +111,15 @@ pub fn is_connected(id: u64) -> bool {
 fn act_on(id: u64, act: Act) {
     // SAFETY: the client was just found.
     Client::with(id, |client| unsafe { act(client.pointer()) });
+}
+
+/// The digits of a string that the server keeps as a number, which the module API cannot read.
+///
+/// # Safety
+/// `number` is such a string. The caller frees the result.
+pub(super) unsafe fn digits_of(number: *mut RedisModuleString) -> *mut RedisModuleString {
+    // The dataset may be frozen.
+    (SYMBOLS.get().expect("found at load").decoded)(number)
 }
 
 /// Dumps the dataset to `file`, and returns whether that has succeeded.
@@ -163,7 +173,9 @@ pub fn unblock_without_reply(id: u64) {
 
 /// Runs `MULTI` for the client, including its reply.
 pub fn begin_transaction(id: u64) {
-    act_on(id, symbols().multi);
+    let multi = Command::find(c"multi").expect("the module does not load without it").procedure();
+    // SAFETY: the client was just found.
+    Client::with(id, |client| unsafe { multi(client.pointer().cast()) });
 }
 
 /// # Safety

@@ -3,8 +3,9 @@
 //! The table is a radix tree from a key to a radix tree of the ids of clients.
 
 use super::{function, symbol};
-use crate::redis::sys::api::{self, lock};
+use crate::redis::sys::api::{self, Locked, lock};
 use crate::redis::sys::output::Client;
+use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::OnceLock;
@@ -16,13 +17,14 @@ struct Symbols {
     table: usize,
     items: usize,
     new_tree: unsafe extern "C" fn() -> Tree,
-    free_tree: unsafe extern "C" fn(Tree),
     /// Returns 0 if the tree has the key, and then writes its value to the last argument.
     try_insert: unsafe extern "C" fn(Tree, *const u8, usize, Tree, *mut Tree) -> c_int,
     send: unsafe extern "C" fn(*mut c_void, *const u8, usize, c_int),
 }
 
 static SYMBOLS: OnceLock<Symbols> = OnceLock::new();
+/// An empty tree that the table has not needed.
+static SPARE: Locked<Cell<Option<Tree>>> = Locked::new();
 
 pub fn find() -> Result<(), String> {
     // SAFETY: the functions have these signatures in Redis since 7.0 and in Valkey.
@@ -31,7 +33,6 @@ pub fn find() -> Result<(), String> {
             table: symbol(c"TrackingTable")? as usize,
             items: symbol(c"TrackingTableTotalItems")? as usize,
             new_tree: function(c"raxNew")?,
-            free_tree: function(c"raxFree")?,
             try_insert: function(c"raxTryInsert")?,
             send: function(c"sendTrackingMessage")?,
         }
@@ -54,9 +55,10 @@ pub fn remember(client: u64, key: &[u8]) {
         if table.is_null() {
             return; // no client has ever turned tracking on
         }
-        let (new, mut ids) = ((symbols.new_tree)(), null_mut());
+        let spare = SPARE.get_or_init(Cell::default);
+        let (new, mut ids) = (spare.take().unwrap_or_else(|| (symbols.new_tree)()), null_mut());
         match (symbols.try_insert)(table, key.as_ptr(), key.len(), new, &mut ids) {
-            0 => (symbols.free_tree)(new),
+            0 => spare.set(Some(new)),
             _ => ids = new,
         }
         let id = client.to_ne_bytes();

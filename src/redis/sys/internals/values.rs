@@ -2,13 +2,14 @@
 //! or the deletion of what has expired.
 //!
 //! `RedisModule_OpenKey` does some of that on every server. So a key is looked up in the server's table, and gets a handle
-//! that is filled in here. The module API then reads through that handle. It has no such lookup for a member or a field.
+//! that is filled in here. The module API then reads through that handle. It has no such lookup for a member, and only
+//! since Redis 8.0 for a field.
 //!
 //! A [`Key`] is only a name, and outlives any command. An [`Open`] points to the value, and no command can run while an
 //! [`Open`] exists.
 
-use super::digest::{AddBytes, AddValue, without_value};
-use super::{function, notifications};
+use super::digest::{AddValue, without_value};
+use super::{function, notifications, symbols};
 use crate::redis::sys::api::lock::Frozen;
 use crate::redis::sys::api::{Ctx, OK, OwnedStr, Str, api};
 use redis_module::raw;
@@ -31,10 +32,11 @@ type FindInTable = unsafe extern "C" fn(Text, Sds, *mut Sds, *mut i64) -> c_int;
 
 const READ: c_int = raw::REDISMODULE_READ as c_int;
 const WRITE: c_int = raw::REDISMODULE_WRITE as c_int;
-/// The encodings of a string that is a number, of a hash table, and of the two kinds of listpacks.
+/// `REDISMODULE_HASH_EXPIRE_TIME`, since Redis 8.0.
+const HASH_EXPIRE_TIME: c_int = 1 << 5;
+/// The encodings of a string that is a number, and of a hash table.
 const NUMBER: u8 = 1;
 const TABLE: u8 = 2;
-const LISTPACKS: [u8; 2] = [11, 12];
 /// The time of a field that does not expire is -1 on Valkey, and this on Redis.
 const NEVER_MS: i64 = 1 << 48;
 /// More than any server's `RedisModuleKey`. Zeros are the initial state of all that follows [`Handle`].
@@ -45,14 +47,15 @@ const SAMPLES: usize = 32;
 const NO_KEY: &[u8] = b"\0raft\0no such key\0";
 
 /// The first fields of a `RedisModuleKey`.
+#[derive(Clone, Copy)]
 #[repr(C)]
-struct Handle {
-    ctx: *mut raw::RedisModuleCtx,
-    database: Pointer,
-    name: Text,
-    value: Text,
+pub(super) struct Handle {
+    pub ctx: *mut raw::RedisModuleCtx,
+    pub database: Pointer,
+    pub name: Text,
+    pub value: Text,
     iterator: Pointer,
-    mode: c_int,
+    pub mode: c_int,
 }
 
 /// A `RedisModuleScanCursor`.
@@ -73,19 +76,25 @@ enum Lookup {
     Value,
 }
 
+/// How a field of a hash is read, with its time, and without being deleted if that has passed.
+enum Fields {
+    /// Redis since 8.0.
+    ModuleApi,
+    /// Redis 7.4, whose function for all encodings deletes the field: one for listpacks, and one for tables.
+    PerEncoding(FindField, FindInTable),
+    OneFunction(FindField),
+}
+
 pub struct Functions {
     lookup: Lookup,
     find: Find,
     /// Redis 7.0 has none. There the value is the second word of an entry.
     value_of_entry: Option<unsafe extern "C" fn(Pointer) -> Text>,
-    decoded: unsafe extern "C" fn(Text) -> Text,
     memory: unsafe extern "C" fn(name: Text, value: Text, samples: usize, database: c_int) -> usize,
     is_member: unsafe extern "C" fn(Text, Sds) -> c_int,
-    /// Since Redis 7.4 the function for all encodings deletes an expired field. There this one is for listpacks only.
-    field: FindField,
-    field_in_table: Option<FindInTable>,
-    mix: AddBytes,
-    xor: AddBytes,
+    fields: Fields,
+    /// Since Redis 8.12.
+    is_blessed: Option<unsafe extern "C" fn(Text) -> c_int>,
     mix_value: AddValue,
     /// The mask of an object's age (its LRU or LFU field) in the object's first word.
     age_bits: u64,
@@ -107,7 +116,6 @@ impl Functions {
             (false, release) if release < [8, 1] => Lookup::Entry,
             _ => Lookup::Value,
         };
-        let deletes_fields = is_redis && lookup != Lookup::InTable;
         // SAFETY: these are the signatures in the releases that are chosen here.
         unsafe {
             Ok(Functions {
@@ -115,19 +123,20 @@ impl Functions {
                 find: function(if lookup == Lookup::InTable { c"dictFind" } else { c"dbFind" })?,
                 value_of_entry: match lookup {
                     Lookup::Entry => Some(function(c"dictGetVal")?),
-                    _ => function(c"dictGetVal").ok(),
+                    Lookup::InTable => function(c"dictGetVal").ok(),
+                    Lookup::Value => None,
                 },
-                decoded: function(c"getDecodedObject")?,
                 memory: function(c"kvobjComputeSize").or_else(|_| function(c"objectComputeSize"))?,
                 is_member: function(c"setTypeIsMember")?,
-                field: function(if deletes_fields {
-                    c"hashTypeGetFromListpack"
-                } else {
-                    c"hashTypeGetValue"
-                })?,
-                field_in_table: deletes_fields.then(|| function(c"hashTypeGetFromHashTable")).transpose()?,
-                mix: function(c"mixDigest")?,
-                xor: function(c"xorDigest")?,
+                fields: match (is_redis, major, minor) {
+                    (true, 8.., _) => Fields::ModuleApi,
+                    (true, 7, 4..) => Fields::PerEncoding(
+                        function(c"hashTypeGetFromListpack")?,
+                        function(c"hashTypeGetFromHashTable")?,
+                    ),
+                    _ => Fields::OneFunction(function(c"hashTypeGetValue")?),
+                },
+                is_blessed: function(c"blessIsNoEvict").ok(),
                 mix_value: function(c"xorObjectDigest")?,
                 age_bits: age_bits(),
                 hits: OnceCell::new(),
@@ -324,10 +333,26 @@ impl Drop for Open<'_> {
     }
 }
 
+/// Redis 8.12 has a fifth bit, which no string uses.
+///
 /// # Safety
 /// `object` is one of the server's.
 unsafe fn encoding(object: Text) -> u8 {
     *object.cast::<u8>() >> 4
+}
+
+/// Shows the bytes of a string without writing to it.
+///
+/// # Safety
+/// `string` is one of the server's, in any encoding.
+pub(super) unsafe fn with_bytes<T>(string: Text, read: impl FnOnce(&[u8]) -> T) -> T {
+    if encoding(string) != NUMBER {
+        return read(Str::at(string).bytes());
+    }
+    let digits = symbols::digits_of(string);
+    let result = read(Str::at(digits).bytes());
+    api!(RedisModule_FreeString)(null_mut(), digits);
+    result
 }
 
 /// Adds a string that the server has made for the module, and frees it.
@@ -396,15 +421,13 @@ impl Open<'_> {
 
     pub fn string(&self, read: impl FnOnce(&[u8])) {
         assert_eq!(self.kind(), Kind::String);
-        // SAFETY: a string of the dataset is only read. A number is decoded into a string that is ours to free.
-        unsafe {
-            if encoding(self.value()) != NUMBER {
-                return read(Str::at(self.value()).bytes());
-            }
-            let digits = (self.functions.decoded)(self.value());
-            read(Str::at(digits).bytes());
-            api!(RedisModule_FreeString)(null_mut(), digits);
-        }
+        // SAFETY: a string of the dataset is only read.
+        unsafe { with_bytes(self.value(), read) }
+    }
+
+    pub fn is_blessed(&self) -> bool {
+        // SAFETY: the function takes a value of any type.
+        self.functions.is_blessed.is_some_and(|is_blessed| unsafe { is_blessed(self.value()) } != 0)
     }
 
     pub fn element(&self, index: i64, hasher: &mut Hasher) -> bool {
@@ -443,12 +466,7 @@ impl Open<'_> {
         /// # Safety
         /// `RedisModule_ScanKey` calls this. `names` comes from a `&mut Vec<Vec<u8>>`.
         unsafe extern "C" fn on_member(_: *mut raw::RedisModuleKey, name: Text, _: Text, names: Pointer) {
-            let mut number = 0;
-            let is_number =
-                encoding(name) == NUMBER && api!(RedisModule_StringToLongLong)(name, &mut number) == OK;
-            let name =
-                if is_number { number.to_string().into_bytes() } else { Str::at(name).bytes().to_vec() };
-            (*names.cast::<Vec<Vec<u8>>>()).push(name);
+            (*names.cast::<Vec<Vec<u8>>>()).push(with_bytes(name, <[u8]>::to_vec));
         }
         let (mut cursor, names) = (Cursor { position, is_done: 0 }, std::ptr::from_mut(names).cast());
         // SAFETY: the server checks the type, any position is valid, and `names` outlives the calls of `on_member`.
@@ -466,7 +484,7 @@ impl Open<'_> {
         unsafe {
             match self.kind() {
                 Kind::Set => (self.functions.is_member)(self.value(), name.bytes().as_ptr()) != 0,
-                Kind::Hash => self.field(name.bytes().as_ptr(), hasher),
+                Kind::Hash => self.field(&name, hasher),
                 _ => {
                     let exists = api!(RedisModule_ZsetScore)(self.key(), name.pointer(), &mut score) == OK;
                     hasher.number((score + 0.0).to_bits()); // a listpack may turn -0 into 0
@@ -477,18 +495,20 @@ impl Open<'_> {
     }
 
     /// # Safety
-    /// The value is a hash, and `name` is a string of the server.
-    unsafe fn field(&self, name: Sds, hasher: &mut Hasher) -> bool {
+    /// The value is a hash.
+    unsafe fn field(&self, name: &Str, hasher: &mut Hasher) -> bool {
         let (mut start, mut length, mut number, mut at_ms) = (std::ptr::null(), 0, 0, -1);
-        let (Functions { field, field_in_table, .. }, hash) = (self.functions, self.value());
-        let is_found = match field_in_table {
-            Some(in_table) if encoding(hash) == TABLE => {
-                let is_found = in_table(hash, name, &mut start, &mut at_ms) == 0;
+        let (hash, sds) = (self.value(), name.bytes().as_ptr());
+        let is_found = match self.functions.fields {
+            Fields::ModuleApi => return self.field_by_module_api(name, hasher),
+            Fields::PerEncoding(_, in_table) if encoding(hash) == TABLE => {
+                let is_found = in_table(hash, sds, &mut start, &mut at_ms) == 0;
                 length = if is_found { sds_length(start) } else { 0 };
                 is_found
             }
-            Some(_) if !LISTPACKS.contains(&encoding(hash)) => false,
-            _ => field(hash, name, &mut start, &mut length, &mut number, &mut at_ms) == 0,
+            Fields::PerEncoding(find, _) | Fields::OneFunction(find) => {
+                find(hash, sds, &mut start, &mut length, &mut number, &mut at_ms) == 0
+            }
         };
         if is_found {
             match start.is_null() {
@@ -500,12 +520,27 @@ impl Open<'_> {
         is_found
     }
 
+    /// # Safety
+    /// The value is a hash, and the server is Redis 8.0 or newer.
+    unsafe fn field_by_module_api(&self, name: &Str, hasher: &mut Hasher) -> bool {
+        let (get, end, mut value, mut at_ms) =
+            (api!(RedisModule_HashGet), null_mut::<c_void>(), null_mut(), -1_i64);
+        get(self.key(), 0, name.pointer(), &raw mut value, end);
+        let is_found = !Text::is_null(value);
+        if is_found {
+            consume(value, hasher);
+            get(self.key(), HASH_EXPIRE_TIME, name.pointer(), &raw mut at_ms, end);
+            hasher.number((0..NEVER_MS).contains(&at_ms).into());
+        }
+        is_found
+    }
+
     /// The server's own digest of the value, unless it is of a module that has no function for that.
     pub fn digest(&self) -> Option<Digest> {
-        let (Functions { mix, xor, mix_value, .. }, mut digest) = (self.functions, [0; DIGEST_BYTES]);
+        let (Functions { mix_value, .. }, mut digest) = (self.functions, [0; DIGEST_BYTES]);
         // SAFETY: the digest has the server's length, and the value is only read.
         unsafe { mix_value((*self.handle).database, (*self.handle).name, digest.as_mut_ptr(), self.value()) };
-        let empty = without_value(*mix, *xor, [0; DIGEST_BYTES], self.shape().expires);
+        let empty = without_value([0; DIGEST_BYTES], self.shape().expires);
         (digest != empty).then_some(digest)
     }
 }

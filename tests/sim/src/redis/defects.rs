@@ -19,10 +19,10 @@ use crate::random::Random;
 use redisraft_frontend::dispatch::Admits;
 use redisraft_frontend::keyspace::key_states::log_states;
 use redisraft_frontend::replay::feed_errors::{FeedErrors, Host};
-use redisraft_model::bridge::{Bridge, Epoch, ToNode};
-use redisraft_model::dataset::failures::{KeyPositions, ModuleKeys, Report, Span};
+use redisraft_model::bridge::{Epoch, ToNode};
+use redisraft_model::dataset::failures::{Report, Span};
 use redisraft_model::dataset::rollback::{Key, Unread};
-use std::sync::Arc;
+use redisraft_model::effects::keys;
 
 const EXPOSED: &str = "exposed:";
 const KEYS: u64 = 4;
@@ -56,9 +56,8 @@ impl Host for Defects {
 }
 
 impl Defects {
-    pub fn new(plan: &Plan, random: Random, bridge: &Bridge) -> Defects {
-        let keys = [("other.break".into(), KeyPositions { first: 1, last: 1, step: 1 })];
-        *bridge.module_keys.lock().expect("one thread") = Arc::new(ModuleKeys(keys.into()));
+    pub fn new(plan: &Plan, random: Random) -> Defects {
+        keys::learn_line("other.break 1:0,1,0");
         // The crash of a node in memory loses its log, which the atlas must allow.
         let may_crash = !plan.has(Feature::Memory);
         Defects { random: plan.has(Feature::Defects).then_some(random), may_crash, ..Defects::default() }

@@ -47,6 +47,8 @@ pub fn read(dataset: &Dataset, db: u32, words: &[&[u8]]) -> Vec<u8> {
         // No client uses `RAFT.ONCE` or functions.
         [b"TYPE", _] => b"+none\r\n".into(),
         [b"FUNCTION", b"DUMP"] => bulk(Some(DUMP_FOOTER)),
+        // This server is older than blessings.
+        [b"BLESS", b"SCAN", ..] => b"-ERR unknown command 'BLESS'\r\n".into(),
         _ => panic!("a restore sends {}", words[0].escape_ascii()),
     }
 }

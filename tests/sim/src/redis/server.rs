@@ -279,7 +279,7 @@ impl Server {
                 (own.pause_us, own.buckets, !plan.has(Feature::Leases));
         }
         let rollbacks = Rollbacks::new(plan, Random::new(random.clone().draw(), 128), &bridge);
-        let defects = Defects::new(plan, Random::new(random.clone().draw(), 129), &bridge);
+        let defects = Defects::new(plan, Random::new(random.clone().draw(), 129));
         Server {
             defects,
             dataset,

@@ -71,6 +71,10 @@ pub struct Shape {
 /// The value of one key. A method is called only for the kinds that it names.
 pub trait Value {
     fn shape(&self) -> Shape;
+    /// Whether `BLESS` protects the key from eviction.
+    fn is_blessed(&self) -> bool {
+        false
+    }
     /// An estimate of the memory of a list, set, sorted set, hash or stream.
     fn memory_bytes(&self) -> u64;
     /// Shows all bytes of a string.

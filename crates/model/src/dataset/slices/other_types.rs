@@ -1,4 +1,4 @@
-//! How the comparison of datasets reads arrays and the values of modules.
+//! How the comparison of datasets reads the servers' newer types and the values of modules.
 //!
 //! The size of a value does not bound the time of its digest. The server visits every empty index of an array, and a
 //! module need not report a size at all. So a slice reads only the types that are listed here.
@@ -24,6 +24,8 @@ pub enum Reading {
     Vectors,
     /// The module's own digest covers the value.
     Digest,
+    /// The server's own digest covers the value, in a time that the value's size bounds.
+    Native,
 }
 
 impl Reading {
@@ -37,6 +39,7 @@ impl Reading {
             "array" => Some(Reading::Array),
             "vectorset" => Some(Reading::Vectors),
             "bloomfltr" => Some(Reading::Digest),
+            "bitmap" | "pathhash" => Some(Reading::Native),
             _ => None,
         }
     }

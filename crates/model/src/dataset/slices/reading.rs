@@ -57,6 +57,9 @@ pub(super) struct Read {
 pub(super) fn read(value: &impl Value, part: &mut Part) -> Result<Read, String> {
     let (Shape { kind, length, expires }, mut hasher) = (value.shape(), Hasher::default());
     [kind as u64, length, expires.into()].into_iter().for_each(|number| hasher.number(number));
+    if value.is_blessed() {
+        hasher.number(u64::MAX);
+    }
     let is_full = |elements: u64, hasher: &Hasher| elements >= PART_ELEMENTS || hasher.bytes >= PART_BYTES;
     let (mut next, mut elements) = (None, 0);
     match (part, kind) {

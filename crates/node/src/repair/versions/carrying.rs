@@ -10,6 +10,7 @@ use crate::frames::SliceFrame;
 use crate::replication::moves::OWN_PREFIX;
 use redisraft_consensus::{Index, NodeId};
 use redisraft_model::bridge::{Epoch, ToMain};
+use redisraft_model::dataset::blessing;
 use redisraft_model::dataset::rollback::{Key, KeyState, MAX_ASKED_KEYS, MAX_STATE_BYTES, Unread};
 use redisraft_model::effects::access;
 use redisraft_model::records::carried;
@@ -221,7 +222,9 @@ impl Carrying {
         let Reading { left, mut states, mut gap, .. } = self.reading.take().expect("it was just used");
         gap = gap.or_else(|| Some(format!("{} keys were left, such as {}", left.len(), left.last()?)));
         states.retain(|KeyState { key, dump, .. }| {
-            let misreads = |dump: &Vec<u8>| view.others.iter().any(|it| misreads_value(it.1, view.own, dump));
+            let misreads = |dump: &Vec<u8>| {
+                view.others.iter().any(|it| misreads_value(it.1, view.own, blessing::split(dump).0))
+            };
             let is_misread = dump.as_ref().is_some_and(misreads);
             if is_misread {
                 gap.get_or_insert_with(|| format!("{key} has an element that a member would misread"));

@@ -2,7 +2,7 @@
 
 use super::super::rollback::dirty_keys::DirtyKeys;
 use redisraft_consensus::Index;
-use redisraft_model::dataset::failures::{Cause, Failure, ModuleKeys, name_keys};
+use redisraft_model::dataset::failures::{Cause, Failure, name_keys};
 use redisraft_model::dataset::rollback::Key;
 use redisraft_model::effects::access::{self, Access};
 use redisraft_model::effects::corrections;
@@ -50,7 +50,6 @@ pub(super) struct Doubt {
 
 /// What is needed to follow an entry.
 pub(super) struct Reader<'a> {
-    pub modules: &'a ModuleKeys,
     /// Whether the errors of a command with this name are no failures.
     pub may_fail: &'a dyn Fn(&[u8]) -> bool,
 }
@@ -119,8 +118,8 @@ impl Doubt {
                         .into_iter()
                         .try_for_each(|key| self.keys.add((effect.database as u32, key)))
                 }
-                Some(failure) => self.failed(failure.cause, &effect, reader.modules),
-                None => self.executed(&effect, reader.modules),
+                Some(failure) => self.failed(failure.cause, &effect),
+                None => self.executed(&effect),
             };
             if let Err(reason) = followed {
                 self.needs_snapshot(self.last_failed, || reason);
@@ -139,8 +138,8 @@ impl Doubt {
     }
 
     /// Takes a command of a span that has failed. An `Err` says why only a snapshot can help.
-    fn failed(&mut self, cause: Cause, effect: &Effect, modules: &ModuleKeys) -> Result<(), String> {
-        let access = access_of(effect, modules);
+    fn failed(&mut self, cause: Cause, effect: &Effect) -> Result<(), String> {
+        let access = access_of(effect);
         if !matches!(access, Some(Access::Nothing | Access::Note)) && self.commands.len() < MAX_COMMANDS {
             self.commands.insert(name_of(effect));
         }
@@ -167,10 +166,10 @@ impl Doubt {
     }
 
     /// Takes a command that the server has executed without an error, though perhaps on keys that are in doubt.
-    fn executed(&mut self, effect: &Effect, modules: &ModuleKeys) -> Result<(), String> {
+    fn executed(&mut self, effect: &Effect) -> Result<(), String> {
         let before = self.keys.pending();
         if before > 0 {
-            let access = access_of(effect, modules);
+            let access = access_of(effect);
             let unknown = || format!("the log goes on with {}", name_of(effect).to_ascii_uppercase());
             self.keys.admit(access.ok_or_else(unknown)?)?;
         }
@@ -228,15 +227,13 @@ fn is_correction(effect: &Effect) -> bool {
     corrections::is_correction(|at| effect.argument(at))
 }
 
-/// Like [`access::of`], for an effect that has been executed. A command of another module is taken to read and write
-/// the keys that it declares.
-fn access_of<'p>(effect: &Effect<'p, '_>, modules: &ModuleKeys) -> Option<Access<'p>> {
+/// Like [`access::of`], for an effect that has been executed. It also covers what only this server knows.
+fn access_of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
     let here = |key| (effect.database as u32, key);
     if is_correction(effect) {
         return Some(Access::Replaces(vec![here(effect.argument(1)?)]));
     }
-    let declared = || Some(modules.of(effect)?.into_iter().map(here).collect());
-    access::of(effect).or_else(|| Some(Access::Changes { written: declared()?, read: Vec::new() }))
+    access::of(effect).or_else(|| access::declared(effect))
 }
 
 fn name_of(effect: &Effect) -> String {

@@ -39,9 +39,7 @@ use bytes::Bytes;
 use doubt::{Doubt, MAX_COMMANDS, MAX_ENTRY_BYTES, Reader, Renewal};
 use redisraft_consensus::{Index, NodeId, Term};
 use redisraft_model::bridge::ToMain;
-use redisraft_model::dataset::failures::{
-    Cause, Failure, FailureStatus, Loss, Losses, ModuleKeys, Note, Span,
-};
+use redisraft_model::dataset::failures::{Cause, Failure, FailureStatus, Loss, Losses, Note, Span};
 use redisraft_model::records::failures::Record;
 use std::collections::BTreeMap;
 
@@ -93,7 +91,6 @@ pub struct View<'a> {
     pub is_joining: bool,
     /// `raft.skip-failing-commands`.
     pub skips: bool,
-    pub modules: &'a ModuleKeys,
     pub is_of_another_module: &'a dyn Fn(&[u8]) -> bool,
     pub bytes_at: &'a dyn Fn(Index) -> u64,
     /// The commands of an entry.
@@ -400,7 +397,7 @@ impl Failures {
         let Some(doubt) = self.load.doubt.as_mut().filter(|_| !self.load.is_left_out) else { return false };
         let is_lenient = matches!(view.leader, Leader::OfEarlierRelease(_));
         let may_fail = |name: &[u8]| is_lenient && (view.is_of_another_module)(name);
-        let (reader, mut bytes) = (Reader { modules: view.modules, may_fail: &may_fail }, 0);
+        let (reader, mut bytes) = (Reader { may_fail: &may_fail }, 0);
         while let Some(index) = doubt.due().filter(|_| !doubt.is_over()) {
             if bytes >= TURN_BYTES {
                 return true;

@@ -1,8 +1,8 @@
 //! The rules of [`Failures`], on a log that the test writes. The simulator and the server tests have whole clusters.
 
 use super::*;
-use redisraft_model::dataset::failures::KeyPositions;
 use redisraft_model::dataset::rollback::{Key, Unread};
+use redisraft_model::effects::keys;
 use redisraft_model::records::timestamp::sample::entry;
 
 const SECOND_US: u64 = 1_000_000;
@@ -48,7 +48,7 @@ impl Follower {
     }
 
     fn turn(&mut self) -> Vec<Effect> {
-        let modules = ModuleKeys([("m.set".into(), KeyPositions { first: 1, last: 1, step: 1 })].into());
+        keys::learn_line("m.set 1:0,1,0");
         let (log, last) = (&self.log, self.log.len() as u64);
         self.failures.turn(&View {
             now_us: self.now_us,
@@ -60,7 +60,6 @@ impl Follower {
             applied: 0,
             is_joining: false,
             skips: self.skips,
-            modules: &modules,
             is_of_another_module: &|name| name.starts_with(b"M."),
             bytes_at: &|index| log[index as usize - 1].len() as u64,
             read: &|index| Read::Commands(log[index as usize - 1].clone().into()),

@@ -8,8 +8,8 @@
 //!   through a client that is in no transaction.
 
 use crate::redis::sys::api::{Ctx, lock};
-use crate::redis::sys::internals::procedures::{Procedure, replace};
-use crate::redis::sys::internals::{function, symbol};
+use crate::redis::sys::internals::procedures::{Command, Procedure};
+use crate::redis::sys::internals::symbol;
 use std::sync::OnceLock;
 
 /// A context begins with two pointers, and then has its client.
@@ -20,8 +20,8 @@ const CLIENT_WORDS: usize = 40;
 struct Found {
     /// The word of a client that points to its database.
     database_word: usize,
-    /// The server's own `MOVE` and `COPY`.
-    commands: [Procedure; 2],
+    /// The server's own `MOVE` and `COPY`, unless `rename-command` has removed them.
+    commands: [Option<Procedure>; 2],
 }
 
 static FOUND: OnceLock<Found> = OnceLock::new();
@@ -41,13 +41,13 @@ pub(super) fn prepare(lasting: &Ctx) -> Result<(), String> {
     else {
         return Err("cannot find the database of a client in this server's memory".into());
     };
-    // SAFETY: every command of a server has this signature.
-    unsafe {
-        let commands = [function(c"moveCommand")?, function(c"copyCommand")?];
-        FOUND.get_or_init(|| Found { database_word, commands });
-        replace(c"move", commands[0], keeping_database::<0>)?;
-        replace(c"copy", commands[1], keeping_database::<1>)
+    let commands = [c"move", c"copy"].map(Command::find);
+    FOUND.get_or_init(|| Found { database_word, commands: commands.map(|it| it.map(Command::procedure)) });
+    for (command, wrapper) in commands.into_iter().zip([keeping_database::<0>, keeping_database::<1>]) {
+        // SAFETY: the wrapper runs the command's own function.
+        command.into_iter().for_each(|command| unsafe { command.replace(wrapper) });
     }
+    Ok(())
 }
 
 /// The database of the event for which a callback has received `ctx`.
@@ -74,6 +74,6 @@ unsafe fn client_of(ctx: &Ctx) -> *mut usize {
 unsafe extern "C" fn keeping_database<const COMMAND: usize>(client: *mut usize) {
     let Found { database_word, commands } = FOUND.get().expect("set before the commands are wrapped");
     let selected = client.add(*database_word).read();
-    commands[COMMAND](client);
+    commands[COMMAND].expect("the server has the command")(client);
     client.add(*database_word).write(selected);
 }

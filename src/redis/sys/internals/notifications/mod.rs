@@ -10,6 +10,7 @@ mod lent_client;
 use super::symbol;
 use crate::redis::sys::api::{Ctx, Locked, OK, OwnedStr, Str, api};
 use crate::redis::sys::callbacks::filter;
+use crate::redis::sys::probes;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use redisraft_model::records::implicit_deletions;
 use redisraft_model::records::notifications::Classes;
@@ -131,7 +132,10 @@ pub fn hide(is_hidden: impl Fn(&Ctx, &Notification) -> bool + 'static) {
     let (ctx, mut rules) = (Ctx::lasting(), screen().rules.borrow_mut());
     if rules.is_empty() {
         if let Err(error) = screen().subscribe() {
-            return log::error!("the keys of moves and restores are announced like all others: {error}");
+            return probes::degrade(
+                "hidden_events",
+                format!("the keys of moves and restores are announced like all others: {error}"),
+            );
         }
         filter::register(ctx, true, |_| screen().restore()).expect("a server takes any number of filters");
     }
@@ -153,7 +157,10 @@ pub fn observe(classes: &str, observer: impl Fn(&Notification) + 'static) {
     }
     screen.observed.set(screen.observed.get() | further);
     if let Err(error) = lent_client::prepare(ctx) {
-        return log::error!("the other nodes announce expired and evicted keys as deleted ones: {error}");
+        return probes::degrade(
+            "expiry_events",
+            format!("the other nodes announce expired and evicted keys as deleted ones: {error}"),
+        );
     }
     screen.observer.get_or_init(|| Box::new(observer));
     // SAFETY: the callback is a function of this module, which is never unloaded.
@@ -199,6 +206,7 @@ pub fn tell_clients_of(class: Classes, notification: &Notification) {
 fn class_of(letter: char) -> c_int {
     (match letter {
         'g' => raw::REDISMODULE_NOTIFY_GENERIC,
+        's' => raw::REDISMODULE_NOTIFY_SET,
         'h' => raw::REDISMODULE_NOTIFY_HASH,
         'x' => raw::REDISMODULE_NOTIFY_EXPIRED,
         'e' => raw::REDISMODULE_NOTIFY_EVICTED,

@@ -1,0 +1,53 @@
+//! A *blessing* protects a key from eviction, since Redis 8.12. `DUMP` leaves it out, and `RESTORE` keeps that of the key
+//! which it replaces.
+//!
+//! So wherever a value travels, it is the reply of `DUMP` behind an optional byte with which no dump begins.
+
+use redisraft_resp::Reply;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blessing {
+    Set = 255,
+    Cleared = 254,
+}
+
+/// The command whose reply [`may_be_any`] reads. A server without blessings answers it with an error.
+pub const ANY: [&[u8]; 6] = [b"BLESS", b"SCAN", b"0", b"NO-EVICT", b"COUNT", b"1"];
+
+/// Whether the selected database may have a blessed key.
+pub fn may_be_any(reply: &Reply) -> bool {
+    matches!(reply.elements(), [cursor, keys] if cursor.bytes() != Some(b"0") || !keys.elements().is_empty())
+}
+
+/// The command whose reply [`Blessing::of`] reads. It fails if the key is missing.
+pub fn question(key: &[u8]) -> [&[u8]; 3] {
+    [b"BLESS", b"GET", key]
+}
+
+impl Blessing {
+    pub fn of(reply: &Reply) -> Blessing {
+        if reply.elements().is_empty() { Blessing::Cleared } else { Blessing::Set }
+    }
+
+    /// The command that gives an existing key this state. A server does not replicate one that changes nothing.
+    pub fn command(self, key: &[u8]) -> [&[u8]; 4] {
+        [b"BLESS", if self == Blessing::Set { b"SET" } else { b"CLEAR" }, key, b"NO-EVICT"]
+    }
+
+    pub fn before(self, mut dump: Vec<u8>) -> Vec<u8> {
+        dump.insert(0, self as u8);
+        dump
+    }
+
+    /// Like [`Blessing::before`], but the value of a key without a blessing is its plain dump.
+    pub fn before_if_set(self, dump: Vec<u8>) -> Vec<u8> {
+        if self == Blessing::Set { self.before(dump) } else { dump }
+    }
+}
+
+/// The dump in a value, and what the value says of the blessing.
+pub fn split(value: &[u8]) -> (&[u8], Option<Blessing>) {
+    let blessing =
+        [Blessing::Set, Blessing::Cleared].into_iter().find(|it| value.first() == Some(&(*it as u8)));
+    (&value[usize::from(blessing.is_some())..], blessing)
+}

@@ -1,0 +1,147 @@
+//! The ACL roles of Valkey since 9.2. A role is shared as a user whose name no real user can have, so whatever stores,
+//! merges and passes on users does the same for roles.
+//!
+//! Groups may agree on a user whose role another group has deleted. That user is without this role, as long as it is missing.
+
+use super::rules::{Part, part};
+use super::{State, UsersAndSettings, Word};
+
+/// No shared user has a quote in its name.
+const PREFIX: &[u8] = b"\"role\"";
+const RULE: &[u8] = b"role=";
+
+/// The rules that lead to a role without any right.
+pub const BASE: [&str; 5] = ["resetkeys", "resetchannels", "alldbs", "clearselectors", "-@all"];
+/// The rule that leaves a user without roles.
+pub const NONE: &[u8] = b"resetroles";
+
+/// The name under which a role stands among the users.
+pub fn record_of(role: &[u8]) -> Word {
+    [PREFIX, role].concat()
+}
+
+/// The role that has this name among the users, if it is one.
+pub fn role_of(record: &[u8]) -> Option<&[u8]> {
+    record.strip_prefix(PREFIX)
+}
+
+/// The roles that a rule gives.
+fn named_by(rule: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let list = rule.get(RULE.len()..).filter(|_| is_rule(rule));
+    list.into_iter().flat_map(|list| list.split(|byte| *byte == b','))
+}
+
+pub(super) fn is_rule(rule: &[u8]) -> bool {
+    rule.get(..RULE.len()).is_some_and(|start| start.eq_ignore_ascii_case(RULE))
+}
+
+/// The rule that gives these roles, unless there are none.
+pub fn rule_for(roles: &[&[u8]]) -> Option<Word> {
+    (!roles.is_empty()).then(|| [RULE, &roles.join(&b',')].concat())
+}
+
+/// The records of the roles that a user with these rules has.
+pub fn held_by(rules: &[Word]) -> impl Iterator<Item = Word> {
+    rules
+        .iter()
+        .rfind(|rule| part(rule) == Part::Roles)
+        .into_iter()
+        .flat_map(|rule| named_by(rule))
+        .map(record_of)
+}
+
+impl State {
+    /// The rules without the roles that do not exist.
+    pub fn with_existing_roles(&self, rules: &[Word]) -> Vec<Word> {
+        let exists = |role: &&[u8]| self.users.contains_key(&record_of(role));
+        let narrowed = |rule: &Word| match is_rule(rule) {
+            true => rule_for(&Vec::from_iter(named_by(rule).filter(exists))).unwrap_or(NONE.into()),
+            false => rule.clone(),
+        };
+        rules.iter().map(narrowed).collect()
+    }
+
+    /// Refuses what a server would: a rule of `given` for a role that is missing after `change`, and the deletion of a role that
+    /// a user keeps.
+    pub(super) fn check_roles(
+        &self,
+        given: &UsersAndSettings,
+        change: &UsersAndSettings,
+    ) -> Result<(), String> {
+        let after = |name: &Word| change.users.get(name).map_or(self.users.get(name), Option::as_ref);
+        for rule in given.users.values().flatten().flat_map(|user| &user.rules) {
+            if named_by(rule).any(|role| after(&record_of(role)).is_none()) {
+                let shown = rule[..rule.len().min(128)].escape_ascii();
+                return Err(format!(
+                    "Error in ACL SETUSER modifier '{shown}': The specified ACL role does not exist"
+                ));
+            }
+        }
+        let is_deleted = |record: &Word| change.users.get(record) == Some(&None);
+        if change.users.keys().any(|name| role_of(name).is_some() && is_deleted(name))
+            && let Some(record) =
+                self.users.keys().filter_map(after).flat_map(|user| held_by(&user.rules)).find(is_deleted)
+        {
+            let role = record[PREFIX.len()..].escape_ascii();
+            return Err(format!(
+                "Role '{role}' is assigned to one or more users. Remove it from them first."
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared_config::{Edit, EditId, SWITCH, Scope};
+
+    fn words(line: &str) -> Vec<Word> {
+        line.split(' ').map(Word::from).collect()
+    }
+
+    fn make(state: &mut State, name: &[u8], rules: Option<&str>) -> Result<(), String> {
+        let edit = Edit::of_users(Scope::Amend, [(name.to_vec(), rules.map(words))]);
+        edit.decide(state, EditId::default()).map(|decision| state.apply(&decision.unwrap().change))
+    }
+
+    fn with_a_reader() -> State {
+        let mut state = State::default();
+        state.settings.insert(SWITCH.into(), "yes".into());
+        make(&mut state, &record_of(b"reader"), Some("+@read")).unwrap();
+        make(&mut state, b"ann", Some("on role=reader")).unwrap();
+        state
+    }
+
+    #[test]
+    fn a_role_exists_as_long_as_a_user_has_it() {
+        let mut state = with_a_reader();
+        for rules in ["role=writer", "role=reader,", "ROLE=writer role=reader"] {
+            assert!(
+                make(&mut state, b"bob", Some(rules)).unwrap_err().ends_with("does not exist"),
+                "{rules}"
+            );
+        }
+        assert!(make(&mut state, &record_of(b"reader"), None).unwrap_err().starts_with("Role 'reader' is"));
+        make(&mut state, b"ann", Some("resetroles")).unwrap();
+        make(&mut state, &record_of(b"reader"), None).unwrap();
+        assert_eq!(Vec::from_iter(state.users.values().map(|user| &user.rules)), [&words("on")]);
+    }
+
+    #[test]
+    fn a_change_of_a_role_outdates_the_rights_that_were_checked_for_its_users() {
+        let mut state = with_a_reader();
+        let checked = state.checked_rights(b"ann").unwrap();
+        make(&mut state, &record_of(b"other"), Some("+get")).unwrap();
+        assert!(state.honours(&checked));
+        make(&mut state, &record_of(b"reader"), Some("-get")).unwrap();
+        assert!(!state.honours(&checked));
+    }
+
+    #[test]
+    fn a_user_is_without_a_role_that_is_missing() {
+        let narrowed = |rules| with_a_reader().with_existing_roles(&words(rules));
+        assert_eq!(narrowed("on role=gone,reader"), words("on role=reader"));
+        assert_eq!(narrowed("on role=gone"), words("on resetroles"));
+    }
+}
