@@ -512,6 +512,11 @@ impl Gate {
         self.connections.get(&socket).is_some_and(|connection| connection.kept_bytes() > 0)
     }
 
+    /// Whether the socket may be out of the server's event loop on the gate's behalf, with input that is still to be read.
+    pub fn keeps_unread(&self, socket: Socket) -> bool {
+        self.connections.get(&socket).is_some_and(|it| it.was_refused || it.refuses_reads())
+    }
+
     /// Shuts the connection until [`Gate::unpin`] has been called as often.
     pub fn pin(&mut self, client: Client) {
         let connection = connection_of(&mut self.connections, client);

@@ -22,6 +22,7 @@ use std::sync::OnceLock;
 type Transfer = unsafe extern "C" fn(&Connection, *const c_void, usize) -> c_int;
 type TransferPieces = unsafe extern "C" fn(&Connection, *const libc::iovec, c_int) -> c_int;
 type End = unsafe extern "C" fn(&Connection);
+type Question = unsafe extern "C" fn(&Connection) -> c_int;
 
 /// The server's own functions of one table.
 struct Own {
@@ -32,6 +33,7 @@ struct Own {
     set_write_handler: SetHandler,
     shutdown: Option<End>,
     close: End,
+    is_closing: Option<Question>,
 }
 
 const TCP: usize = 0;
@@ -83,6 +85,9 @@ fn install<const KIND: usize>(table: Table) {
             set_write_handler: transmute::<usize, SetHandler>(table.get(slots.set_write_handler)),
             shutdown: slots.shutdown.map(|slot| transmute::<usize, End>(table.get(slot))),
             close: transmute::<usize, End>(table.get(slots.close)),
+            is_closing: slots
+                .is_closing
+                .and_then(|slot| transmute::<usize, Option<Question>>(table.get(slot))),
         });
         table.set(slots.write, write::<KIND> as Transfer as usize);
         table.set(slots.writev, writev::<KIND> as TransferPieces as usize);
@@ -92,6 +97,9 @@ fn install<const KIND: usize>(table: Table) {
             table.set(slot, shutdown::<KIND> as End as usize);
         }
         table.set(slots.close, close::<KIND> as End as usize);
+        if let Some(slot) = slots.is_closing {
+            table.set(slot, is_closing::<KIND> as Question as usize);
+        }
     }
 }
 
@@ -202,6 +210,16 @@ unsafe extern "C" fn read<const KIND: usize>(
         unparsed_input::note_read(|| connection.sender());
     }
     count
+}
+
+/// Valkey frees a client whose socket is out of the event loop as soon as it has closed its sending side. The commands
+/// that the gate has kept the server from reading would be lost, although a plain server executes them.
+///
+/// # Safety
+/// The server calls this from the table of `KIND`, on the thread that has the connection.
+unsafe extern "C" fn is_closing<const KIND: usize>(connection: &Connection) -> c_int {
+    let is_unread = with_gate(|gate| gate.keeps_unread(connection.fd()));
+    own::<KIND>().is_closing.filter(|_| !is_unread).map_or(0, |ask| ask(connection))
 }
 
 /// The socket of a shut connection has room, so a handler would be called in a busy loop.

@@ -46,6 +46,8 @@ pub struct Slots {
     pub read: usize,
     pub set_write_handler: usize,
     pub set_read_handler: usize,
+    /// Since Valkey 9.2.
+    pub is_closing: Option<usize>,
 }
 
 /// How the main thread keeps an I/O thread away from a client.
@@ -120,6 +122,7 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
                     read,
                     set_write_handler,
                     set_read_handler,
+                    is_closing: find_is_closing(tcp(), set_read_handler)?,
                 };
                 (
                     slots,
@@ -139,6 +142,7 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
                     read: 4,
                     set_write_handler: 7,
                     set_read_handler: 8,
+                    is_closing: None,
                 };
                 (slots, table, table, [56, 24, 40])
             }
@@ -168,6 +172,16 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
     found.check_table()?;
     LAYOUT.get_or_init(|| found);
     Ok(())
+}
+
+/// The slot behind `from` with the function that tells whether a client has hung up, if the server has that.
+fn find_is_closing(tcp: Table, from: usize) -> Result<Option<usize>, String> {
+    /// Valkey 9.2 has it at 33.
+    const MOST_SLOTS: usize = 48;
+    let Ok(function) = symbol(c"connTcpSocketIsClosing") else { return Ok(None) };
+    // SAFETY: the table is among the server's static variables, and the search ends at the function.
+    let slot = (from..MOST_SLOTS).find(|slot| unsafe { tcp.get(*slot) } == function as usize);
+    slot.map(Some).ok_or_else(|| "cannot find how this server notices a client that has hung up".into())
 }
 
 fn find_offset(replid: &str) -> Result<usize, String> {
