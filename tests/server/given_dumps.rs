@@ -90,7 +90,12 @@ fn file_that_is_no_single_whole_dump_is_named_as_what_it_is() {
     // The commands are not executed, even if the file ends as a dump does.
     let disguised = [&dump[..], &encode(&["SET", "b", "later"]), b"#\xff\0\0\0\0\0\0\0\0"].concat();
     let plan = with_file(&node, "RAFT.RESTORE BACKUP", &disguised).text();
-    assert!(plan.contains("brought back: 1 (\"a\")"), "{plan}");
+    // Redis 8.12 takes the last bytes of the file for the checksum, and refuses it.
+    let expected = match cluster::server_name() == "redis-8.12" {
+        true => "ERR the past cannot be loaded: Wrong RDB checksum",
+        false => "brought back: 1 (\"a\")",
+    };
+    assert!(plan.contains(expected), "{plan}");
 }
 
 #[test]
