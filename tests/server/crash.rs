@@ -352,8 +352,9 @@ fn a_server_or_its_child_is_aborted_if_the_crash_report_hangs() {
     for cluster in [&mut crashed, &mut parent] {
         let text = cluster.server(0).log_text();
         // Redis 8.12 has a shorter deadline of its own.
-        let ends = ["the crash report has not finished", "crash report exceeded its timeout"];
-        assert!(ends.iter().any(|end| text.contains(end)) && !text.contains("BUG REPORT END"), "{text}");
+        let is_cut_short = text.contains("the crash report has not finished")
+            || cluster::server_name() == "redis-8.12" && text.contains("crash report exceeded its timeout");
+        assert!(is_cut_short && !text.contains("BUG REPORT END"), "{text}");
     }
     crashed.restart(0);
     for cluster in [&mut crashed, &mut parent] {
