@@ -12,7 +12,7 @@ pub struct Record<'a> {
     pub key: &'a [u8],
     /// When it expires, in milliseconds since 1970; 0 for never.
     pub expiry: u64,
-    /// The reply of `DUMP` with its blessing, or its fingerprint in a comparison.
+    /// The reply of `DUMP`, after a marker byte if the key is blessed. In a comparison it is a hash of those bytes.
     pub value: &'a [u8],
 }
 

@@ -512,7 +512,7 @@ impl Gate {
         self.connections.get(&socket).is_some_and(|connection| connection.kept_bytes() > 0)
     }
 
-    /// Whether the socket may be out of the server's event loop on the gate's behalf, with input that is still to be read.
+    /// Whether the gate keeps the server from reading this socket, so that commands may still be waiting in it.
     pub fn keeps_unread(&self, socket: Socket) -> bool {
         self.connections.get(&socket).is_some_and(|it| it.was_refused || it.refuses_reads())
     }

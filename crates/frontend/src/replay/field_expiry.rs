@@ -1,6 +1,6 @@
 //! Recognizes the commands after which fields of a hash or members of a set may expire.
 
-/// Whether a command may give fields or members a time to live, or restore a value with such.
+/// Whether the command can leave hash fields or set members with a time to live, as `HEXPIRE` and `RESTORE` can.
 pub fn lets_fields_expire(name: &[u8]) -> bool {
     [
         &b"hexpire"[..],

@@ -1,4 +1,4 @@
-//! The fieldsets of `HIMPORT`, which a server keeps with the connection that has prepared them.
+//! A *fieldset* is a list of hash field names that `HIMPORT PREPARE` stores for one connection.
 //!
 //! A command that is forwarded, or that runs inside the module, has another client. So its fields are *packed* into the word
 //! that names the fieldset. The leader runs such a command by [`SCRIPT`], as a script has fieldsets of its own.
@@ -36,7 +36,7 @@ impl Fieldsets {
         self.0.remove(&client);
     }
 
-    /// The word that takes the place of the fieldset's name, if the command is an `HIMPORT SET` with one of this client.
+    /// Returns the packed fields if the command is an `HIMPORT SET` that names a fieldset which this client has prepared.
     pub fn packed<'w>(&self, client: u64, word: impl Fn(usize) -> Option<&'w [u8]>) -> Option<&[u8]> {
         self.0.get(&client)?.get(name_in(word)?).map(Vec::as_slice)
     }

@@ -101,7 +101,7 @@ fn rules_of(server: &impl Commands, user: &[u8]) -> Vec<Word> {
     server.call(0, &[b"ACL", subcommand, name]).map_or(Vec::new(), |described| words_of(&described))
 }
 
-/// The rules that give a user, a role or a selector, from the reply of `ACL GETUSER` or `GETROLE`.
+/// Turns a reply of `ACL GETUSER` or `GETROLE`, or one selector in it, back into ACL rules.
 fn words_of(described: &Reply) -> Vec<Word> {
     let mut words = Vec::new();
     for pair in described.elements().as_chunks::<2>().0 {

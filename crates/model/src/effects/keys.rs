@@ -61,7 +61,7 @@ pub fn learn(commands: &Reply) {
     }
 }
 
-/// As [`learn`], for a line in the form of `keys.txt`.
+/// Learns one command from a line in the format of `keys.txt`. This is for tests, which have no server to ask.
 #[doc(hidden)]
 pub fn learn_line(line: &str) {
     add_line(&mut LEARNED.write().unwrap_or_else(PoisonError::into_inner), line);

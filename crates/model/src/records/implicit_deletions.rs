@@ -48,7 +48,7 @@ impl ImplicitDeletion {
         }
     }
 
-    /// Whether it deletes fields or members, and not keys.
+    /// Whether the deletion removes hash fields or set members, rather than a whole key.
     pub fn is_of_fields(self) -> bool {
         matches!(self, ImplicitDeletion::Fields | ImplicitDeletion::Members)
     }

@@ -12,7 +12,7 @@ const RULE: &[u8] = b"role=";
 
 /// The rules that lead to a role without any right.
 pub const BASE: [&str; 5] = ["resetkeys", "resetchannels", "alldbs", "clearselectors", "-@all"];
-/// The rule that leaves a user without roles.
+/// The ACL rule that removes all roles from a user.
 pub const NONE: &[u8] = b"resetroles";
 
 /// The name under which a role stands among the users.

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 /// The server's cached clock is at most this many seconds from the real one.
 const MAX_LAG_S: u64 = 3600;
 
-/// The position of the time of the last interaction in a client, in words, once it was searched for.
+/// The offset, in words, of the last-interaction time in the server's client struct. `None` if the search has failed.
 static WORD: OnceLock<Option<usize>> = OnceLock::new();
 
 /// The wall clock, in the server's unit.

@@ -24,7 +24,7 @@ pub enum Reading {
     Vectors,
     /// The module's own digest covers the value.
     Digest,
-    /// The server's own digest covers the value, in a time that the value's size bounds.
+    /// The server's digest function hashes the value. Its cost grows only with the value's size.
     Native,
 }
 
