@@ -66,6 +66,8 @@ pub enum Fact {
     IsInCommand(u64),
     /// The server has unblocked the client, but has not yet run the command that it may have postponed.
     IsResuming(u64),
+    /// The server has decided to close the client, and drops all further replies to it.
+    IsClosing(u64),
     /// This node's server has a database with this number.
     HasDatabase(i32),
     /// `client-output-buffer-limit` has a limit for normal clients.

@@ -130,6 +130,7 @@ impl Host<Real> for Server<'_> {
             Fact::IsBlocked(id) => api::is_blocked(id),
             Fact::IsInCommand(id) => client_flags::is_in_command(id),
             Fact::IsResuming(id) => client_flags::is_resuming(id),
+            Fact::IsClosing(id) => client_flags::is_closing(id),
             Fact::HasDatabase(database) => state.context.has_database(database),
             Fact::LimitsOutput => server_settings::output_limit().is_some(),
         }

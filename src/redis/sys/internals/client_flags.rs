@@ -78,3 +78,9 @@ pub fn is_in_command(id: u64) -> bool {
 pub fn is_resuming(id: u64) -> bool {
     has_any(id, UNBLOCKED)
 }
+
+/// Whether the server has queued the client to be freed. It still runs a command that it has begun to process, but drops
+/// the reply.
+pub fn is_closing(id: u64) -> bool {
+    has_any(id, CLOSE_ASAP)
+}

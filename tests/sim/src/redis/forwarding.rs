@@ -275,6 +275,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             | Fact::UndercountsBacklog
             | Fact::LimitsOutput
             | Fact::IsResuming(_)
+            | Fact::IsClosing(_)
             | Fact::HasSentinelClients
             | Fact::AwaitsLogin(_)
             | Fact::AwaitsSubscription(_) => false,

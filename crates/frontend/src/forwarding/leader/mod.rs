@@ -486,7 +486,9 @@ impl Nodes {
             false => may_cut && connection.is_shared() && host.backlog(client) >= SHARED_BACKLOG_BYTES,
         };
         // A flush that fails makes the server drop the next reply, so only a command that can be cut off may follow one.
-        if is_cut || may_cut && connection.is_shared() && !clear_output(host, client) {
+        // The delimiter of another client's long reply can also have exceeded the output limit, just before this command.
+        let mut would_lose_reply = || !clear_output(host, client) || host.is(Fact::IsClosing(client));
+        if is_cut || may_cut && connection.is_shared() && would_lose_reply() {
             connection.cut();
         }
         self.count(host, client, connection, (name, &word), class);

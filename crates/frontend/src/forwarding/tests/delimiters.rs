@@ -132,6 +132,16 @@ fn reply_on_a_shared_connection_has_the_whole_output_limit_or_is_cut_off() {
 }
 
 #[test]
+fn write_on_a_shared_connection_is_not_begun_once_the_server_would_drop_its_reply() {
+    for is_closing in [false, true] {
+        let mut server = Server { facts: vec![Fact::LimitsOutput], ..Server::greeted(Service::Delimited) };
+        assert!(server.receive(Some(shared_tag(3, 2)), "EVAL", 0, "+long\r\n"));
+        server.facts.extend(is_closing.then_some(Fact::IsClosing(CLIENT)));
+        assert_eq!(server.receive(None, "INCR", 0, ""), !is_closing);
+    }
+}
+
+#[test]
 fn nothing_is_flushed_within_a_transaction_because_exec_could_not_be_cut_off() {
     let mut server = Server { facts: vec![Fact::LimitsOutput], ..Server::greeted(Service::Delimited) };
     assert!(server.receive(Some(shared_tag(3, 2)), "MULTI", 0, "+OK\r\n"));
