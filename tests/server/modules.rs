@@ -1,6 +1,7 @@
 //! Other modules keep the guarantees. `tests/other-module/` stands in for those that Redis and Valkey ship.
 
 use crate::digest::slices::{counters, wait_for_agreement};
+use crate::restore::restore;
 use cluster::hand_over::{in_time, until_in_time};
 use cluster::{
     CALM, Cluster, Connection, Fault, Options, PATIENCE, Value, require, seconds, serial, server_name,
@@ -129,6 +130,39 @@ fn a_value_of_an_unknown_module_is_replaced_only_if_it_differs_and_is_small() {
         || cluster.server_at(leader).log_text().matches("OTHER.FILL has written a value of more").count();
     wait_for("a warning", PATIENCE, || count() > 0);
     assert_eq!(count(), 1);
+}
+
+/// `MEMORY USAGE` of such a value crashes a Redis since 8.6 that was built without jemalloc.
+#[test]
+fn expiring_values_of_modules_are_written_compared_and_restored_without_memory_usage() {
+    let _serial = serial(seconds(240));
+    let options = Options { size: 2, ..options(&[&CALM[..], &["digest-interval=1"]].concat()) };
+    let mut cluster = Cluster::start_with(&options);
+    let leader = cluster.leader();
+    let mut connection = cluster.connect(leader);
+    let keys = ["unknown", "filter"];
+    for line in [
+        "OTHER.DRAW unknown",
+        "EXPIRE unknown 9000",
+        "OTHER.DRAW unknown",
+        "BF.MADD filter 1",
+        "EXPIRE filter 9000",
+    ] {
+        assert!(!connection.run(line).is_error(""), "{line}");
+    }
+    // Redis 8.6 has brought both this command and the metadata in front of objects.
+    let has_metadata = !is_valkey(&cluster) && connection.run("COMMAND INFO hotkeys").array() != [Value::Nil];
+    assert_eq!(connection.run("INFO commandstats").text().contains("cmdstat_memory|usage"), !has_metadata);
+    cluster.wait_converged();
+    if cluster.field(leader, "raft_server_checked") == "yes" {
+        wait_for_agreement(&cluster, leader);
+    }
+    let (before, entry) =
+        (lists(&cluster, leader, &keys), connection.run("RAFT.CHANGES").array()[0].integer() - 1);
+    assert_eq!(connection.run("DEL unknown filter").integer(), 2);
+    restore(&cluster, leader, &format!("RAFT.RESTORE ENTRY {entry}"), &[]);
+    assert_eq!(lists(&cluster, leader, &keys), before);
+    assert!(connection.run("TTL unknown").integer() > 0);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use crate::program::Program;
 use crate::records::Record;
 use crate::retries::Retries;
 use crate::stage::{SEAL_KEY, is_kept, seal};
+use redisraft_frontend::keyspace::key_states::TYPES;
 use redisraft_frontend::keyspace::{Cursor, Scan};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{self, Map};
@@ -397,6 +398,24 @@ impl PastServer {
         Ok(batches)
     }
 
+    /// The memory of each value. Without jemalloc, `MEMORY USAGE` of Redis since 8.6 can crash on a module's value, so
+    /// only the server's own types are measured there.
+    fn sizes(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Option<u64>>, String> {
+        let memory = self.call(&[b"INFO", b"memory"])?.text().unwrap_or_default();
+        let are_safe = match info_field(&memory, "mem_allocator").is_some_and(|it| it.starts_with("jemalloc"))
+        {
+            true => vec![true; keys.len()],
+            false => {
+                let kinds = self.pipeline(&Vec::from_iter(keys.iter().map(|key| vec![&b"TYPE"[..], key])))?;
+                kinds.iter().map(|kind| kind.text().is_some_and(|kind| TYPES.contains(&&kind[..]))).collect()
+            }
+        };
+        let safe = keys.iter().zip(&are_safe).filter(|(_, is_safe)| **is_safe);
+        let questions = Vec::from_iter(safe.map(|(key, _)| vec![&b"MEMORY"[..], b"USAGE", key]));
+        let mut sizes = self.pipeline(&questions)?.into_iter();
+        Ok(are_safe.into_iter().map(|is_safe| is_safe.then(|| sizes.next()?.number()).flatten()).collect())
+    }
+
     pub(super) fn visit_keys(
         &mut self,
         database: u32,
@@ -406,9 +425,9 @@ impl PastServer {
         /// The values that are asked for at once take about this much memory.
         const BATCH_BYTES: u64 = 8 << 20;
         const NO_SUCH_KEY: Reply = Reply::Integer(-2);
-        let sizes =
-            self.pipeline(&keys.iter().map(|key| vec![&b"MEMORY"[..], b"USAGE", key]).collect::<Vec<_>>())?;
-        let mut rest = keys.iter().zip(sizes.iter().map(|size| size.number::<u64>().unwrap_or(0))).peekable();
+        /// A value that could not be measured counts as this much of a batch.
+        const UNMEASURED_BYTES: u64 = BATCH_BYTES / 16;
+        let mut rest = keys.iter().zip(self.sizes(keys)?).peekable();
         // The visitor also learns that no key has matched, so that it can end a long search.
         visit(&[])?;
         let has_blessed = blessing::may_be_any(&self.pipeline_with_errors(&[blessing::ANY.to_vec()])?[0]);
@@ -416,7 +435,7 @@ impl PastServer {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             while let Some((key, size)) = rest.next_if(|_| bytes < BATCH_BYTES) {
                 batch.push((key, size));
-                bytes += size;
+                bytes += size.unwrap_or(UNMEASURED_BYTES);
             }
             let questions =
                 batch.iter().flat_map(|(key, _)| [vec![&b"DUMP"[..], key], vec![b"PEXPIRETIME", key]]);
@@ -434,10 +453,8 @@ impl PastServer {
             let found =
                 batch.iter().zip(answers.as_chunks().0).filter(|(_, [_, expiry])| *expiry != NO_SUCH_KEY);
             let records = found.filter_map(|((key, size), [dump, expiry])| {
-                Some((
-                    Record { database, key, expiry: expiry.number().unwrap_or(0), value: dump.bytes()? },
-                    *size,
-                ))
+                let (expiry, value) = (expiry.number().unwrap_or(0), dump.bytes()?);
+                Some((Record { database, key, expiry, value }, size.unwrap_or(value.len() as u64)))
             });
             visit(&records.collect::<Vec<_>>())?;
         }

@@ -2,6 +2,7 @@
 
 use crate::redis::admin::Admin;
 use crate::redis::sys::api::{Ctx, How, OwnedStr, evictions};
+use crate::redis::sys::internals::module_memory;
 use redisraft_frontend::command_table::Class;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
 use redisraft_resp::Reply;
@@ -30,6 +31,10 @@ impl Commands for ThisServer<'_> {
         let reply = self.run(database, How::PLAIN, words);
         self.state.serving.in_own_call.set(outer);
         reply
+    }
+
+    fn module_value_bytes(&self, database: u32, key: &[u8], samples: usize) -> Option<u64> {
+        self.ctx.in_database(database as i32, || module_memory::bytes_of(self.ctx, key, samples))
     }
 
     fn has_roles(&self) -> bool {

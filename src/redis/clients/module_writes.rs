@@ -4,6 +4,7 @@ use crate::redis::clients::Serving;
 use crate::redis::clients::results::{ask, integer, replicate};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, CallReply, Ctx, How, OwnedStr, Str, script};
+use crate::redis::sys::internals::module_memory;
 use redis_module::raw::KeyType;
 use redisraft_frontend::command_table::Class;
 use redisraft_frontend::replay::modules::{
@@ -20,6 +21,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The most keys that are remembered as large.
 const MAX_LARGE_KEYS: usize = 1 << 16;
+/// The default of `MEMORY USAGE`.
+const SAMPLES: usize = 5;
 
 #[derive(Default)]
 pub struct ModuleWrites {
@@ -156,7 +159,8 @@ impl ModuleWrites {
 
     fn small_dump<'c>(&self, ctx: &'c Ctx, key: &[u8]) -> Option<CallReply<'c>> {
         let is_known = self.large.borrow().contains(&name_of(key));
-        if is_known || integer(ctx, &[b"MEMORY", b"USAGE", key]) > SMALL_BYTES as i64 {
+        let usage = || integer(ctx, &[b"MEMORY", b"USAGE", key]).max(0) as u64;
+        if is_known || module_memory::bytes_of(ctx, key, SAMPLES).unwrap_or_else(usage) > SMALL_BYTES as u64 {
             return None;
         }
         let dump = dump(ctx, key)?;

@@ -17,7 +17,8 @@ use std::cell::RefCell;
 use std::ffi::CStr;
 
 /// The types whose dump is known to hold all of a value. That of a module's value may lack what ties it to other keys.
-const TYPES: [&str; 9] = ["string", "list", "set", "zset", "hash", "stream", "array", "bitmap", "pathhash"];
+pub const TYPES: [&str; 9] =
+    ["string", "list", "set", "zset", "hash", "stream", "array", "bitmap", "pathhash"];
 
 /// The dump of a series lacks its rules.
 const SERIES: &str = "TSDB-TYPE";
@@ -114,9 +115,12 @@ fn read_one(
         server.call(key.database, words).map_err(|error| refused(&format!("cannot be read: {error:.100}")))
     };
     // Unlike other commands, this one finds a key that is past its time.
-    let usage = |samples: &[u8]| call(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", samples]);
-    let absent = || if usage(b"1")? == Reply::Nil { Ok((None, 0)) } else { Err(Unread::NotNow) };
-    let estimate = usage(b"5")?;
+    let usage = |samples: usize| match server.module_value_bytes(key.database, &key.name, samples) {
+        Some(bytes) => Ok(Reply::Integer(bytes as i64)),
+        None => call(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", samples.to_string().as_bytes()]),
+    };
+    let absent = || if usage(1)? == Reply::Nil { Ok((None, 0)) } else { Err(Unread::NotNow) };
+    let estimate = usage(5)?;
     if estimate == Reply::Nil {
         return Ok((None, 0));
     }
@@ -128,7 +132,7 @@ fn read_one(
     let too_large = || refused(&format!("takes more than {} MiB", MAX_STATE_BYTES >> 20));
     let fitting = |usage: Reply| usage.number::<u64>().filter(|bytes| bytes <= room).ok_or_else(too_large);
     fitting(estimate)?;
-    let bytes = fitting(usage(b"0")?)?;
+    let bytes = fitting(usage(0)?)?;
     *room -= bytes;
     let expiry_ms = call(&[b"PEXPIRETIME", &key.name])?.number::<i64>();
     let whole = |dump| match server.blessing(key.database, &key.name) {

@@ -24,6 +24,12 @@ pub trait Commands {
         String::from_utf8(pair.into_strings()?.pop()?).ok()
     }
 
+    /// The bytes of a value of another module, if `MEMORY USAGE` might crash on it. The arguments are those of that
+    /// command.
+    fn module_value_bytes(&self, _database: u32, _key: &[u8], _samples: usize) -> Option<u64> {
+        None
+    }
+
     /// Whether the server has ACL roles.
     fn has_roles(&self) -> bool {
         false

@@ -23,6 +23,7 @@
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
 //! | `digest.rs` | `xorObjectDigest` | `RedisModuleKey` |
 //! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `blessIsNoEvict`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of a `redisObject`, the headers of `sds`, such as `sdshdr8`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
+//! | `module_memory.rs` | `moduleGetMemUsage` | `RedisModuleKey` |
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `connTcpSocketIsClosing`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/reserved_connections.rs` | `createClient`, `clientAcceptHandler` | a client's id |
 //! | `../output/tls.rs` | of OpenSSL: `SSL_get_fd`, `SSL_get_wbio`, `SSL_set0_wbio`, `BIO_new`, `BIO_method_type`, `BIO_meth_new`, `BIO_meth_set_write`, `BIO_meth_set_ctrl`, `BIO_set_init`, `BIO_set_data`, `BIO_get_data`, `BIO_set_flags`, `BIO_clear_flags` | `tls_connection` |
@@ -48,6 +49,7 @@ pub mod idle_time;
 pub mod interception;
 pub mod io_jobs;
 pub mod marks;
+pub mod module_memory;
 pub mod notifications;
 pub mod paused_expiry;
 pub mod placeholder;

@@ -9,6 +9,7 @@
 //! [`Open`] exists.
 
 use super::digest::{AddValue, without_value};
+use super::module_memory::{self, Measure};
 use super::{function, notifications, symbols};
 use crate::redis::sys::api::lock::Frozen;
 use crate::redis::sys::api::{Ctx, OK, OwnedStr, Str, api};
@@ -90,7 +91,8 @@ pub struct Functions {
     find: Find,
     /// Redis 7.0 has none. There the value is the second word of an entry.
     value_of_entry: Option<unsafe extern "C" fn(Pointer) -> Text>,
-    memory: unsafe extern "C" fn(name: Text, value: Text, samples: usize, database: c_int) -> usize,
+    memory: Measure,
+    module_memory: Measure,
     is_member: unsafe extern "C" fn(Text, Sds) -> c_int,
     fields: Fields,
     /// Since Redis 8.12.
@@ -127,6 +129,7 @@ impl Functions {
                     Lookup::Value => None,
                 },
                 memory: function(c"kvobjComputeSize").or_else(|_| function(c"objectComputeSize"))?,
+                module_memory: module_memory::MEASURE.clone()?,
                 is_member: function(c"setTypeIsMember")?,
                 fields: match (is_redis, major, minor) {
                     (true, 8.., _) => Fields::ModuleApi,
@@ -413,9 +416,11 @@ impl Open<'_> {
 
     /// As `MEMORY USAGE`.
     pub fn memory_bytes(&self) -> u64 {
-        // SAFETY: the function takes a value of any type.
+        // SAFETY: each function gets a value of a type that it takes.
         unsafe {
-            (self.functions.memory)((*self.handle).name, self.value(), SAMPLES, self.number as c_int) as u64
+            let is_of_module = api!(RedisModule_KeyType)(self.key()) == raw::KeyType::Module as c_int;
+            let measure = if is_of_module { self.functions.module_memory } else { self.functions.memory };
+            measure((*self.handle).name, self.value(), SAMPLES, self.number as c_int) as u64
         }
     }
 
