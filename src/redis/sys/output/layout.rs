@@ -292,12 +292,12 @@ impl Connection {
         self.word(layout().write_handler + 8) != 0
     }
 
-    /// The `SSL`, which follows the common fields and one of flags.
+    /// A word of a TLS connection, counted from the end of the fields that all connections have.
     ///
     /// # Safety
-    /// This is a TLS connection.
-    pub unsafe fn ssl(&self) -> *mut c_void {
-        self.field(layout().size + 8)
+    /// This is a TLS connection, and it has that word.
+    pub unsafe fn tls_word(&self, word: usize) -> *mut c_void {
+        self.field(layout().size + word * size_of::<usize>())
     }
 
     /// Clears the flags that say that OpenSSL waits for a TLS connection's socket. With these flags the server would
@@ -309,7 +309,7 @@ impl Connection {
         /// `TLS_CONN_FLAG_READ_WANT_WRITE | TLS_CONN_FLAG_WRITE_WANT_READ`.
         const WISHES: c_int = 0b11;
         let layout = layout();
-        if self.table() != layout.tcp && self.table() != layout.unix {
+        if self.table() != layout.tcp && self.table() != layout.unix && super::tls::has_known_flags() {
             *self.0.get().byte_add(layout.size).cast::<c_int>() &= !WISHES;
         }
     }

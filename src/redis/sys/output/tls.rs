@@ -5,9 +5,12 @@
 
 use super::Offer;
 use super::layout::Connection;
+use crate::redis::sys::probes;
 use nix::errno::Errno;
 use std::borrow::Cow;
 use std::ffi::{CStr, c_char, c_int, c_long, c_void};
+use std::io::Read;
+use std::os::fd::AsRawFd;
 use std::sync::OnceLock;
 
 type Pointer = *mut c_void;
@@ -22,9 +25,14 @@ const RETRY_WRITE: c_int = 0x02 | 0x08;
 const FLUSH: c_int = 11;
 /// The most plain text in one record.
 const RECORD_BYTES: usize = 16 << 10;
+/// The words of a TLS connection that may have its `SSL`. In every known server it is the first of these, and follows a
+/// word of flags.
+const SSL_WORDS: [usize; 3] = [1, 2, 3];
 
 /// Functions of the server's OpenSSL, 1.1.0 or newer, and the `BIO_METHOD` of the module.
 struct OpenSsl {
+    /// The word of a connection that has its `SSL`.
+    ssl_word: usize,
     method: usize,
     get_wbio: unsafe extern "C" fn(Pointer) -> Pointer,
     set_wbio: unsafe extern "C" fn(Pointer, Pointer),
@@ -51,7 +59,48 @@ unsafe fn function<F: Copy>(library: Pointer, name: &CStr) -> Result<F, String> 
     }
 }
 
-/// Finds OpenSSL, and verifies the layout of a TLS connection.
+/// The base of the loaded file that has this address.
+fn file_of(address: usize) -> Option<usize> {
+    // SAFETY: the address is only compared, and the result goes into a structure of this function.
+    unsafe {
+        let mut found: libc::Dl_info = std::mem::zeroed();
+        (libc::dladdr(address as Pointer, &mut found) != 0).then_some(found.dli_fbase.addr())
+    }
+}
+
+/// Whether `pointer`, which may be any number, leads to a structure of the library that has `function`. An `SSL` has the
+/// address of its method among its first words, and all methods are static variables of OpenSSL.
+fn is_ssl(pointer: Pointer, function: usize) -> Result<bool, String> {
+    let (mut reader, writer) = std::io::pipe().map_err(|error| format!("cannot make a pipe: {error}"))?;
+    let mut words = [[0; size_of::<usize>()]; 4];
+    let bytes = words.as_flattened_mut();
+    // SAFETY: the kernel does the reading, and fails where the process would crash.
+    let copied = unsafe { libc::syscall(libc::SYS_write, writer.as_raw_fd(), pointer, bytes.len()) };
+    let is_readable = copied == bytes.len() as c_long && reader.read_exact(bytes).is_ok();
+    let is_of_library =
+        |word| file_of(usize::from_ne_bytes(word)).is_some_and(|it| Some(it) == file_of(function));
+    Ok(is_readable && words.into_iter().any(is_of_library))
+}
+
+/// # Safety
+/// As for [`prepare`]. `library` has OpenSSL's functions.
+unsafe fn find_ssl_word(connection: &Connection, library: Pointer) -> Result<usize, String> {
+    let get_fd: unsafe extern "C" fn(Pointer) -> c_int = function(library, c"SSL_get_fd")?;
+    for word in SSL_WORDS {
+        let found = connection.tls_word(word);
+        if is_ssl(found, get_fd as usize)? && get_fd(found) == connection.fd() {
+            return Ok(word);
+        }
+    }
+    Err("the TLS connections of this server differ from those that the module knows".into())
+}
+
+/// Whether the flags of a TLS connection are in their usual place. Nothing but the place of the `SSL` shows that.
+pub fn has_known_flags() -> bool {
+    openssl().ssl_word == SSL_WORDS[0]
+}
+
+/// Finds OpenSSL, and the `SSL` in a TLS connection.
 ///
 /// # Safety
 /// This is a TLS connection. The library that has its table is never unloaded.
@@ -64,14 +113,11 @@ pub unsafe fn prepare(connection: &Connection) -> Result<(), String> {
     } else {
         libc::RTLD_DEFAULT
     };
-    let get_fd: unsafe extern "C" fn(Pointer) -> c_int = function(library, c"SSL_get_fd")?;
-    if connection.ssl().is_null() || get_fd(connection.ssl()) != connection.fd() {
-        return Err("the TLS connections of this server differ from those that the module knows".into());
-    }
     let new_method: unsafe extern "C" fn(c_int, *const c_char) -> usize = function(library, c"BIO_meth_new")?;
     let set_write: unsafe extern "C" fn(usize, Write) -> c_int = function(library, c"BIO_meth_set_write")?;
     let set_control: unsafe extern "C" fn(usize, Control) -> c_int = function(library, c"BIO_meth_set_ctrl")?;
     let found = OpenSsl {
+        ssl_word: find_ssl_word(connection, library)?,
         get_wbio: function(library, c"SSL_get_wbio")?,
         set_wbio: function(library, c"SSL_set0_wbio")?,
         new: function(library, c"BIO_new")?,
@@ -87,6 +133,12 @@ pub unsafe fn prepare(connection: &Connection) -> Result<(), String> {
         return Err("OpenSSL has refused the module's BIO".into());
     }
     OPENSSL.get_or_init(|| found);
+    if !has_known_flags() {
+        probes::degrade(
+            "tls_flags",
+            "a TLS client whose replies are held may keep the server busy: its connections differ from those that the module knows",
+        );
+    }
     Ok(())
 }
 
@@ -100,7 +152,8 @@ fn openssl() -> &'static OpenSsl {
 /// # Safety
 /// This is a TLS connection, and no other thread uses it.
 pub unsafe fn pass_through_gate(connection: &Connection) -> bool {
-    let (openssl, ssl) = (openssl(), connection.ssl());
+    let openssl = openssl();
+    let ssl = connection.tls_word(openssl.ssl_word);
     if ssl.is_null() || (openssl.method_type)((openssl.get_wbio)(ssl)) == TYPE {
         return true;
     }
@@ -153,4 +206,18 @@ unsafe extern "C" fn write(bio: Pointer, bytes: *const u8, length: c_int) -> c_i
 
 extern "C" fn control(_: Pointer, command: c_int, _: c_long, _: Pointer) -> c_long {
     c_long::from(command == FLUSH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_structure_that_points_into_the_library_is_taken_for_an_ssl() {
+        let of_library = libc::getpid as *const () as usize;
+        let is_taken = |address: usize| is_ssl(address as Pointer, of_library).unwrap();
+        let (structure, text) = ([7, 0, of_library, 0], *b"the name of a group, such as x25519");
+        assert!(is_taken(structure.as_ptr().expose_provenance()));
+        assert_eq!([0, 4, usize::MAX - 64, text.as_ptr().expose_provenance()].map(is_taken), [false; 4]);
+    }
 }
