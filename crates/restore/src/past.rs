@@ -443,6 +443,7 @@ impl PastServer {
             // These come first, so that a key which has expired for them has no dump either.
             let asked = batch.iter().filter(|_| has_blessed).map(|(key, _)| blessing::question(key).to_vec());
             let blessings = self.pipeline_with_errors(&asked.collect::<Vec<_>>())?;
+            blessings.iter().try_for_each(blessing::check)?;
             let mut answers = self.pipeline(&questions)?;
             for (reply, [dump, _]) in blessings.iter().zip(answers.as_chunks_mut().0) {
                 if let Reply::Bulk(dump) = dump {

@@ -111,9 +111,8 @@ fn read_one(
     room: &mut u64,
 ) -> Result<(Option<Vec<u8>>, u64), Unread> {
     let refused = |reason: &str| Unread::Refused(format!("{key} {reason}"));
-    let call = |words: &[&[u8]]| {
-        server.call(key.database, words).map_err(|error| refused(&format!("cannot be read: {error:.100}")))
-    };
+    let unreadable = |error: String| refused(&format!("cannot be read: {error:.100}"));
+    let call = |words: &[&[u8]]| server.call(key.database, words).map_err(unreadable);
     // Unlike other commands, this one finds a key that is past its time.
     let usage = |samples: usize| match server.module_value_bytes(key.database, &key.name, samples) {
         Some(bytes) => Ok(Reply::Integer(bytes as i64)),
@@ -135,7 +134,8 @@ fn read_one(
     let bytes = fitting(usage(0)?)?;
     *room -= bytes;
     let expiry_ms = call(&[b"PEXPIRETIME", &key.name])?.number::<i64>();
-    let whole = |dump| match server.blessing(key.database, &key.name) {
+    let blessing = server.blessing(key.database, &key.name).map_err(unreadable)?;
+    let whole = |dump| match blessing {
         Some(blessing) => Some(blessing.before(dump)),
         None => Some(dump),
     };

@@ -41,13 +41,16 @@ pub trait Commands {
     }
 
     fn may_have_blessed_keys(&self, database: u32) -> bool {
-        self.has_blessings() && self.call(database, &blessing::ANY).is_ok_and(|it| blessing::may_be_any(&it))
+        self.has_blessings()
+            && self.call(database, &blessing::ANY).ok().is_none_or(|it| blessing::may_be_any(&it))
     }
 
     /// Returns `None` if the server has no blessings, or the key is missing.
-    fn blessing(&self, database: u32, key: &[u8]) -> Option<Blessing> {
-        let reply = self.has_blessings().then(|| self.call(database, &blessing::question(key)))?;
-        reply.ok().as_ref().map(Blessing::of)
+    fn blessing(&self, database: u32, key: &[u8]) -> Result<Option<Blessing>, String> {
+        match self.has_blessings().then(|| self.call(database, &blessing::question(key))).transpose() {
+            Err(error) if blessing::lacks_key(&error) => Ok(None),
+            reply => Ok(reply?.as_ref().map(Blessing::of)),
+        }
     }
 
     /// One section of `INFO`.

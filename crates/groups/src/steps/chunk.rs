@@ -58,7 +58,7 @@ impl Chunk {
             let key = keys[count].as_ref();
             let peek = server.peek(0, key);
             let is_blessed =
-                peek.is_some() && self.may_be_blessed && server.blessing(0, key) == Some(Blessing::Set);
+                peek.is_some() && self.may_be_blessed && server.blessing(0, key)? == Some(Blessing::Set);
             match peek {
                 None => Record::Absent(key).encode(&mut self.records),
                 Some(Peek { expiry, string_bytes: Some(bytes @ ..=MAX_STRING_BYTES) })

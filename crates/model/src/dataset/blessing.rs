@@ -24,6 +24,19 @@ pub fn question(key: &[u8]) -> [&[u8]; 3] {
     [b"BLESS", b"GET", key]
 }
 
+/// Whether a `BLESS` has failed only because its key is missing, as when that has just expired.
+pub fn lacks_key(error: &str) -> bool {
+    error == "ERR no such key"
+}
+
+/// Fails if a reply of `BLESS` has any other error, because a blessing would then be lost.
+pub fn check(reply: &Reply) -> Result<(), String> {
+    match reply {
+        Reply::Error(error) if !lacks_key(error) => Err(format!("BLESS has failed: {error}")),
+        _ => Ok(()),
+    }
+}
+
 impl Blessing {
     pub fn of(reply: &Reply) -> Blessing {
         if reply.elements().is_empty() { Blessing::Cleared } else { Blessing::Set }
@@ -50,4 +63,16 @@ pub fn split(value: &[u8]) -> (&[u8], Option<Blessing>) {
     let blessing =
         [Blessing::Set, Blessing::Cleared].into_iter().find(|it| value.first() == Some(&(*it as u8)));
     (&value[usize::from(blessing.is_some())..], blessing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_key_is_the_only_error_that_passes() {
+        let errors = ["ERR no such key", "OOM command not allowed"].map(|text| Reply::Error(text.into()));
+        assert_eq!(errors.each_ref().map(|reply| check(reply).is_ok()), [true, false]);
+        assert_eq!(check(&Reply::Integer(1)), Ok(()));
+    }
 }

@@ -82,8 +82,7 @@ pub fn copy_keys(
                 blessings.extend(blessing.map(|it| it.command(key).to_vec()));
             }
             to.pipeline(&commands)?;
-            // A key may have expired meanwhile.
-            to.pipeline_with_errors(&blessings).map(drop)
+            to.pipeline_with_errors(&blessings)?.iter().try_for_each(blessing::check)
         })?;
         series.iter().try_for_each(|key| check_series(from, key))
     })?;

@@ -58,7 +58,7 @@ pub trait Dataset: LocalRedis {
 
     fn value(&self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
         let Some(dump) = self.call(database, &[b"DUMP", key])?.into_bytes() else { return Ok(None) };
-        let dump = self.blessing(database, key).unwrap_or(Blessing::Cleared).before_if_set(dump);
+        let dump = self.blessing(database, key)?.unwrap_or(Blessing::Cleared).before_if_set(dump);
         Ok(Some((dump, self.call(database, &[b"PEXPIRETIME", key])?.number().unwrap_or(0))))
     }
 
