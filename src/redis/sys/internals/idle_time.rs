@@ -42,7 +42,9 @@ pub fn learn(ctx: &Ctx, id: u64) {
         };
         (0..api!(RedisModule_MallocUsableSize)(client.pointer()) / size_of::<i64>()).find(is_field)
     };
-    if WORD.get_or_init(|| Client::with(id, search).flatten()).is_none() {
+    // A client that has no connection, such as that of a script, proves nothing.
+    let Some(word) = WORD.get().is_none().then(|| Client::with(id, search)).flatten() else { return };
+    if WORD.get_or_init(|| word).is_none() {
         probes::degrade(
             "idle_time",
             "keep timeout at 0, or it may close clients that wait for a forwarded command: the clients of this server differ from those that the module knows",
