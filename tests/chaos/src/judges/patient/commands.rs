@@ -22,6 +22,16 @@ const WRITES: &str = "SET @text $, SET @text $ NX, SET @text $ GET, APPEND @text
 /// The server answers these commands with an error. The last two also make a transaction abort.
 const MISTAKES: &str =
     "LPUSH @count #, HGETALL @sorted, INCRBY @count many, SET @text # NEVER, GET, NOSUCHCOMMAND #";
+/// Commands that only some servers have, each under the name by which it is recognised. See [`PREPARE`] for `pair`.
+pub const NEWER: [(&str, &str); 5] = [
+    ("bless", "BLESS SET @text NO-EVICT, BLESS CLEAR @text NO-EVICT, BLESS GET @text, BLESS GET @other"),
+    ("himport", "HIMPORT SET @record pair # $, HMGET @record a b"),
+    ("lmovem", "LMOVEM @list @list LEFT RIGHT COUNT 2 OBO"),
+    ("zmove", "ZMOVE @sorted @moved MIN, ZRANGE @moved 0 -1 WITHSCORES"),
+    ("phset", "PHSET @paths /# FIELDS 1 a #, PHGET @paths /# a"),
+];
+/// Each connection begins with this command, if its server has that.
+pub const PREPARE: [&str; 5] = ["HIMPORT", "PREPARE", "pair", "a", "b"];
 const EXPIRIES: &str = "EXPIREAT @text 9000000000, PERSIST @text";
 const SESSION: &str = "SELECT 0, SELECT 1, SELECT 9, HELLO 2, HELLO 3";
 /// Each script gets a counter and a hash as its keys, and a value as its argument.
@@ -53,6 +63,8 @@ pub struct Commands {
     pub sha: String,
     /// False if `maxmemory` may evict a key that has a time to live.
     pub sets_expiries: bool,
+    /// The part of [`NEWER`] that all members have.
+    pub newer: Vec<(&'static str, &'static str)>,
 }
 
 impl Commands {
@@ -91,6 +103,10 @@ impl Commands {
             0 => self.one_of(MISTAKES),
             1 if self.sets_expiries => self.one_of(EXPIRIES),
             1..=3 => self.one_of_kind(Kind::Script),
+            9..=12 if !self.newer.is_empty() => {
+                let (_, templates) = *self.random.pick(&self.newer);
+                self.one_of(templates)
+            }
             4..=10 => self.one_of_kind(Kind::Read),
             _ => self.one_of_kind(Kind::Write),
         }

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use redisraft_sim::random::Random;
 
-use super::commands::{Command, Commands};
+use super::commands::{Command, Commands, NEWER, PREPARE};
 use super::disturber::Disturber;
 use super::excuses::Mishap;
 use super::line::{End, Line, SCRIPT};
 use crate::effects::{COMPARED, Effects};
 use crate::features::Feature;
 use crate::fleet::Fleet;
+use crate::plan::OTHER_RELEASE;
 use crate::session::is_refusal;
 use crate::violation::setup_failed;
 use cluster::{Connection, Server, Value, is_native};
@@ -60,13 +61,17 @@ impl Twin {
         let sha = plain.call(&["SCRIPT", "LOAD", SCRIPT]).expect("a plain server answers").text();
         let session = [["SELECT", "0"], ["HELLO", *random.pick(&["2", "3"])]];
         let sets_expiries = !fleet.has(Feature::Maxmemory);
+        // The former release does not know the newer commands.
+        let is_mixed = fleet.plan.kinds().contains(&OTHER_RELEASE);
+        let mut has = |name| plain.run(&format!("COMMAND INFO {name}")).array() != [Value::Nil];
+        let newer = NEWER.into_iter().filter(|(name, _)| !is_mixed && has(*name)).collect();
         Twin {
             name,
             login: None,
             disturber: None,
             rewords_denials: !is_native(&mut plain),
             generations: 0,
-            commands: Commands { random, prefix: String::new(), sha, sets_expiries },
+            commands: Commands { random, prefix: String::new(), sha, sets_expiries, newer },
             plain,
             effects: fleet.effects.clone(),
             retries_blindly: fleet.plan.retries_blindly,
@@ -86,7 +91,9 @@ impl Twin {
         if let Some([user, password]) = self.login {
             self.ask_plain(&["AUTH", user, password].map(str::to_owned))?;
         }
-        self.unanswered.splice(..0, self.session.clone());
+        let prepares = self.commands.newer.iter().any(|(name, _)| *name == "himport");
+        let prepare = prepares.then(|| PREPARE.map(str::to_owned).into());
+        self.unanswered.splice(..0, self.session.clone().into_iter().chain(prepare));
         self.pipeline(line)?;
         while goes_on() {
             if self.commands.random.chance(300) {
