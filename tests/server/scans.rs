@@ -111,7 +111,7 @@ fn finish(mut scans: Vec<Scan>, connections: &mut [Connection]) -> usize {
     scans.iter().map(|scan| scan.repeated).sum()
 }
 
-/// Redis 8.12 itself repeats a few members of a sorted set while it resizes that. No other server repeats any here.
+/// A plain Redis 8.12 repeats a few members while it resizes a sorted set. No other server repeats any in these tests.
 fn repeated_by_server(ways: &[&'static str], connection: &mut Connection) -> usize {
     let repeated = finish(Scan::all(ways), std::slice::from_mut(connection));
     assert!(

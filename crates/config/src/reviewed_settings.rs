@@ -1,10 +1,10 @@
 //! Finds the settings of a newer server that nobody has reviewed. The module cannot know what they do to replication.
 
 const REVIEWED: &str = include_str!("reviewed_settings.txt");
-/// The modules of Redis 8 put no dot behind their names.
+/// The prefixes of the settings of Redis 8's own modules. Other modules' settings have a dot in their names.
 const MODULES: [&str; 6] = ["search-", "ts-", "bf-", "cf-", "json-", "vset-"];
 
-/// What to report if a user has given one of these settings, which are named in lower case.
+/// Returns a warning if any of these settings has not been reviewed. The names are in lower case.
 pub fn warning<'n>(given: impl Iterator<Item = &'n str>) -> Option<String> {
     let is_reviewed =
         |name: &str| REVIEWED.lines().skip(1).flat_map(|line| line.split(' ')).any(|it| it == name);

@@ -39,7 +39,7 @@ const RESTART_BITS: u32 = 2;
 /// The most bits that always fit into 14 digits.
 const PADDED_BITS: u32 = 46;
 
-/// A cursor has room for so long a position beside its other fields.
+/// The longest position that fits into a cursor beside its other fields.
 const POSITION_BITS: u32 = u64::BITS - (RESTART_BITS + MISS_BITS + TAG_BITS + 2);
 
 const MAX_MISSES: u64 = mask(MISS_BITS);

@@ -1,4 +1,4 @@
-//! Lets `HIMPORT` work wherever its client is: see `frontend/replay/fieldsets.rs`.
+//! Makes `HIMPORT` work at every node and gateway: see `frontend/replay/fieldsets.rs`.
 
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{OwnedStr, Str};

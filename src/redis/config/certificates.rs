@@ -25,7 +25,7 @@ pub fn now() -> u64 {
     UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }
 
-/// These files were just loaded for `audience`, which may be shown the certificate of any of them.
+/// Notes the files that were just loaded for `audience`. The server may present the certificate of any of them.
 pub fn note<'f>(audience: Audience, files: impl IntoIterator<Item = &'f TlsFiles>) {
     let lifetimes = files.into_iter().map(|files| Lifetimes::read(files, now())).collect();
     match audience {

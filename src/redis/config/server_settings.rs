@@ -105,7 +105,7 @@ pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str
     OWNED.iter().copied().chain(threads).chain(listening).chain(removed::owned_settings())
 }
 
-/// Reports the settings among those that a user has given which are newer than the module. Only an unchecked server has any.
+/// Reports which of a user's settings are newer than the module. Only an unchecked server has such settings.
 pub fn report_unreviewed<'n>(is_checked: bool, given: impl Iterator<Item = &'n str>) {
     if let Some(warning) = (!is_checked).then(|| reviewed_settings::warning(given)).flatten() {
         probes::degrade("settings", warning);

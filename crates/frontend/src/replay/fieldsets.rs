@@ -1,7 +1,8 @@
 //! A *fieldset* is a list of hash field names that `HIMPORT PREPARE` stores for one connection.
 //!
-//! A command that is forwarded, or that runs inside the module, has another client. So its fields are *packed* into the word
-//! that names the fieldset. The leader runs such a command by [`SCRIPT`], as a script has fieldsets of its own.
+//! A command that is forwarded, or that runs inside the module, runs on another connection, which lacks the fieldset. So
+//! the fields are *packed* into the word that names the fieldset. The leader runs such a command by [`SCRIPT`], because a
+//! script can prepare a fieldset of its own.
 
 use redisraft_resp::{effects, encode_command};
 use rustc_hash::FxHashMap;
@@ -10,7 +11,7 @@ const PACKED: &[u8] = b"\0raft\0";
 /// The position of the fieldset's name in `HIMPORT SET`.
 pub const NAME: usize = 3;
 
-/// Its arguments are the number of fields, the fields, and the values.
+/// The script that runs a packed `HIMPORT SET`. Its arguments are the number of fields, the fields, and the values.
 pub const SCRIPT: &str = "\
 local last = ARGV[1] + 1
 local prepared = redis.pcall('HIMPORT', 'PREPARE', 'fields', unpack(ARGV, 2, last))

@@ -107,7 +107,7 @@ pub const COPIES: Needs = Needs {
 const BOUNDS: Needs =
     Needs { commands: &["xinfo", "xrange"], witness: "xtrim", purpose: "trimming with MINID" };
 const VALUES: Needs = Needs { commands: &["get"], witness: "set", purpose: "SET with IFEQ or IFNE" };
-/// `TRIMSLOTS` came with the digests in Redis 8.4. `DELEX` would be no witness, because Valkey has one without them.
+/// Digests of strings came in Redis 8.4, as did `TRIMSLOTS`. `DELEX` cannot show them, because Valkey has it without digests.
 const DIGESTS: Needs =
     Needs { commands: &["digest"], witness: "trimslots", purpose: "SET with IFDEQ or IFDNE" };
 pub const NEEDS: [Needs; 8] = [LISTS, SORTED_SETS, FIELDS, TRIMS, COPIES, BOUNDS, VALUES, DIGESTS];

@@ -1,7 +1,7 @@
 //! A *blessing* protects a key from eviction, since Redis 8.12. `DUMP` leaves it out, and `RESTORE` keeps that of the key
 //! which it replaces.
 //!
-//! So wherever a value travels, it is the reply of `DUMP` behind an optional byte with which no dump begins.
+//! So the module stores and sends a value as the reply of `DUMP`, after an optional marker byte. No dump begins with that byte.
 
 use redisraft_resp::Reply;
 
@@ -58,7 +58,7 @@ impl Blessing {
     }
 }
 
-/// The dump in a value, and what the value says of the blessing.
+/// Splits a value into its dump and its blessing, which is `None` if there is no marker byte.
 pub fn split(value: &[u8]) -> (&[u8], Option<Blessing>) {
     let blessing =
         [Blessing::Set, Blessing::Cleared].into_iter().find(|it| value.first() == Some(&(*it as u8)));

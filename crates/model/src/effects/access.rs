@@ -105,8 +105,8 @@ pub fn of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
 /// rules write to other keys.
 const MODULES_OF_ONE_KEY: [&[u8]; 6] = [b"json", b"bf", b"cf", b"cms", b"topk", b"tdigest"];
 
-/// The starts of the names of commands that reach keys which they do not declare: by the rules of TimeSeries, the indexes of
-/// Search, or in another database.
+/// The name prefixes of commands that use keys which they do not declare. They reach those through the rules of
+/// TimeSeries, through the indexes of Search, or in another database.
 const REACH_FURTHER: [&[u8]; 6] = [b"ts.", b"ft.", b"_ft.", b"raft.", b"move", b"copy"];
 
 /// Like [`of`], for a command that only this server knows. It is taken to use the keys that it declares, and no others.

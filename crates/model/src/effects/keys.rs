@@ -23,7 +23,8 @@ static LISTED: LazyLock<Table> = LazyLock::new(|| {
     table
 });
 
-/// The commands whose specifications name all their keys. That of an unloaded module stays, as the log may have it.
+/// The commands whose specifications name all their keys. A command of an unloaded module is kept, because the log may
+/// still have it.
 static LEARNED: LazyLock<RwLock<Table>> = LazyLock::new(RwLock::default);
 
 fn add_line(table: &mut Table, line: &str) {
@@ -43,7 +44,7 @@ fn add(table: &mut Table, name: &str, specs: Vec<Spec>) {
     table.insert(name.as_bytes().into(), Keys::At(specs));
 }
 
-/// Takes the reply of `COMMAND` of the server that this process is.
+/// Learns the key specifications from the local server's reply to `COMMAND`.
 pub fn learn(commands: &Reply) {
     for command in commands.elements() {
         let [name, _, flags, _, _, _, _, _, specs, subcommands, ..] = command.elements() else { continue };

@@ -1,31 +1,32 @@
 //! The ACL roles of Valkey since 9.2. A role is shared as a user whose name no real user can have, so whatever stores,
 //! merges and passes on users does the same for roles.
 //!
-//! Groups may agree on a user whose role another group has deleted. That user is without this role, as long as it is missing.
+//! After a merge between groups, a user may name a role that another group has deleted. The user lacks the rights of that
+//! role until it is created again.
 
 use super::rules::{Part, part};
 use super::{State, UsersAndSettings, Word};
 
-/// No shared user has a quote in its name.
+/// The prefix of a role's name among the users. It has a quote, which the name of a shared user cannot have.
 const PREFIX: &[u8] = b"\"role\"";
 const RULE: &[u8] = b"role=";
 
-/// The rules that lead to a role without any right.
+/// The ACL rules that take all rights from a role.
 pub const BASE: [&str; 5] = ["resetkeys", "resetchannels", "alldbs", "clearselectors", "-@all"];
 /// The ACL rule that removes all roles from a user.
 pub const NONE: &[u8] = b"resetroles";
 
-/// The name under which a role stands among the users.
+/// The user name under which a role is stored.
 pub fn record_of(role: &[u8]) -> Word {
     [PREFIX, role].concat()
 }
 
-/// The role that has this name among the users, if it is one.
+/// Returns the role's name if this user name stands for a role.
 pub fn role_of(record: &[u8]) -> Option<&[u8]> {
     record.strip_prefix(PREFIX)
 }
 
-/// The roles that a rule gives.
+/// The names of the roles that an ACL rule assigns.
 fn named_by(rule: &[u8]) -> impl Iterator<Item = &[u8]> {
     let list = rule.get(RULE.len()..).filter(|_| is_rule(rule));
     list.into_iter().flat_map(|list| list.split(|byte| *byte == b','))
@@ -35,12 +36,12 @@ pub(super) fn is_rule(rule: &[u8]) -> bool {
     rule.get(..RULE.len()).is_some_and(|start| start.eq_ignore_ascii_case(RULE))
 }
 
-/// The rule that gives these roles, unless there are none.
+/// The ACL rule that assigns these roles, or `None` if there are no roles.
 pub fn rule_for(roles: &[&[u8]]) -> Option<Word> {
     (!roles.is_empty()).then(|| [RULE, &roles.join(&b',')].concat())
 }
 
-/// The records of the roles that a user with these rules has.
+/// The stored names of the roles that these rules assign to a user.
 pub fn held_by(rules: &[Word]) -> impl Iterator<Item = Word> {
     rules
         .iter()

@@ -21,7 +21,7 @@ use std::ffi::{c_int, c_void};
 type Context = *mut raw::RedisModuleCtx;
 type Text = *mut raw::RedisModuleString;
 
-/// So many strings with a time to live, and so many without, also go to the server's function, as a check.
+/// How many strings with a time to live, and how many without one, the server's function also hashes as a check.
 const CHECKED_STRINGS: u32 = 16;
 /// The server's number for the type of strings, in network byte order.
 const STRING_TYPE: [u8; 4] = [0; 4];
@@ -149,7 +149,7 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
     scan.keys += 1;
 }
 
-/// The server's digest of one value in the selected database, whose type is known to take a time that its size bounds.
+/// The server's digest of one value in the selected database. Use it only for types whose size bounds the time of that.
 pub fn digest_of(ctx: &Ctx, key: &[u8]) -> Option<Digest> {
     let (name, mut digest) = (OwnedStr::new(key), [0; DIGEST_BYTES]);
     // SAFETY: the function has this signature, and `digest` has checked the layout of a handle, which is closed.

@@ -23,7 +23,7 @@ struct Symbols {
 }
 
 static SYMBOLS: OnceLock<Symbols> = OnceLock::new();
-/// An empty tree that the table has not needed.
+/// An empty tree that was allocated but not inserted into the table. The next insertion uses it.
 static SPARE: Locked<Cell<Option<Tree>>> = Locked::new();
 
 pub fn find() -> Result<(), String> {

@@ -174,7 +174,7 @@ pub fn find(server: Option<Server>, replid: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The slot behind `from` with the function that tells whether a client has hung up, if the server has that.
+/// Finds the slot after `from` whose function tells whether a client has hung up. Older servers have no such function.
 fn find_is_closing(tcp: Table, from: usize) -> Result<Option<usize>, String> {
     /// Valkey 9.2 has it at 33.
     const MOST_SLOTS: usize = 48;

@@ -59,7 +59,7 @@ unsafe fn function<F: Copy>(library: Pointer, name: &CStr) -> Result<F, String> 
     }
 }
 
-/// The base of the loaded file that has this address.
+/// The base address of the program or library in which `address` lies.
 fn file_of(address: usize) -> Option<usize> {
     // SAFETY: the address is only compared, and the result goes into a structure of this function.
     unsafe {
@@ -95,7 +95,8 @@ unsafe fn find_ssl_word(connection: &Connection, library: Pointer) -> Result<usi
     Err("the TLS connections of this server differ from those that the module knows".into())
 }
 
-/// Whether the flags of a TLS connection are in their usual place. Nothing but the place of the `SSL` shows that.
+/// Whether the flags of a TLS connection are in their usual place. They cannot be verified, so they are trusted only if
+/// the `SSL` has not moved.
 pub fn has_known_flags() -> bool {
     openssl().ssl_word == SSL_WORDS[0]
 }

@@ -22,7 +22,8 @@ const WRITES: &str = "SET @text $, SET @text $ NX, SET @text $ GET, APPEND @text
 /// The server answers these commands with an error. The last two also make a transaction abort.
 const MISTAKES: &str =
     "LPUSH @count #, HGETALL @sorted, INCRBY @count many, SET @text # NEVER, GET, NOSUCHCOMMAND #";
-/// Commands that only some servers have, each under the name by which it is recognised. See [`PREPARE`] for `pair`.
+/// Templates that only some servers can run, each with the name of a command that the server must have. `pair` is the
+/// fieldset of [`PREPARE`].
 pub const NEWER: [(&str, &str); 5] = [
     ("bless", "BLESS SET @text NO-EVICT, BLESS CLEAR @text NO-EVICT, BLESS GET @text, BLESS GET @other"),
     ("himport", "HIMPORT SET @record pair # $, HMGET @record a b"),
