@@ -69,8 +69,8 @@ pub fn of<'p>(effect: &Effect<'p, '_>) -> Option<Access<'p>> {
         b"xgroup" | b"bless" => changes(key(2)?),
         // Redis hides this command and `BITROAROP` from `COMMAND`.
         b"bitconvert" => changes(key(1)?),
-        b"lmovem" | b"zmove" | b"zmovemember" => changes(keys(1, 3, 1)?),
-        b"lmove" | b"rpoplpush" | b"smove" | b"rename" | b"renamenx" => changes(keys(1, 3, 1)?),
+        b"lmove" | b"lmovem" | b"rpoplpush" | b"smove" | b"zmove" | b"zmovemember" | b"rename"
+        | b"renamenx" => changes(keys(1, 3, 1)?),
         // `PFCOUNT` stores the count in its key.
         b"pfcount" | b"pfmerge" => changes(keys(1, end, 1)?),
         b"msetnx" => changes(keys(1, end, 2)?),
