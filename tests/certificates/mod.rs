@@ -1,7 +1,10 @@
 //! Certificates for tests, made anew each time.
 #![allow(dead_code)] // Each test file uses its part.
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PKCS_ECDSA_P256_SHA256,
+    SignatureAlgorithm,
+};
 use redisraft_net::{Tls, TlsFiles};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -38,19 +41,38 @@ impl Authority {
 
     /// A new certificate and its key, as `<name>.crt` and `<name>.key`.
     pub fn issue(&self, name: &str) -> TlsFiles {
-        self.issue_with(name, CertificateParams::new([NAME.to_string()]).expect("a name"))
+        self.issue_with(
+            name,
+            CertificateParams::new([NAME.to_string()]).expect("a name"),
+            &PKCS_ECDSA_P256_SHA256,
+        )
     }
 
     /// Like [`Authority::issue`], valid between two times in seconds since 1970.
     pub fn issue_for(&self, name: &str, start: u64, end: u64) -> TlsFiles {
+        self.issue_for_algorithm(name, start, end, &PKCS_ECDSA_P256_SHA256)
+    }
+
+    pub fn issue_for_algorithm(
+        &self,
+        name: &str,
+        start: u64,
+        end: u64,
+        algorithm: &'static SignatureAlgorithm,
+    ) -> TlsFiles {
         let mut params = CertificateParams::new([NAME.to_string()]).expect("a name");
         let time = |seconds| rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(seconds);
         (params.not_before, params.not_after) = (time(start), time(end));
-        self.issue_with(name, params)
+        self.issue_with(name, params, algorithm)
     }
 
-    fn issue_with(&self, name: &str, params: CertificateParams) -> TlsFiles {
-        let key = KeyPair::generate().expect("a key");
+    fn issue_with(
+        &self,
+        name: &str,
+        params: CertificateParams,
+        algorithm: &'static SignatureAlgorithm,
+    ) -> TlsFiles {
+        let key = KeyPair::generate_for(algorithm).expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         let files = TlsFiles {
             certificate: self.path(&format!("{name}.crt")),

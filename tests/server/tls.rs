@@ -4,7 +4,9 @@ use crate::certificates::{Authority, settings, text};
 use crate::manual::{block, follow};
 use crate::unanswered::wait_reply;
 use cluster::hand_over::is_handed_over;
-use cluster::{CALM, Connection, Server, Setup, Value, free_port, parse_info, seconds, serial, wait_for};
+use cluster::{
+    CALM, Connection, Server, Setup, Value, free_port, parse_info, require, seconds, serial, wait_for,
+};
 use redisraft_net::TlsFiles;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -247,6 +249,24 @@ fn renewed_files_are_noticed() {
     std::fs::copy(foreign.certificate, authority.path("node.crt")).expect("copied");
     std::fs::copy(foreign.key, authority.path("node.key")).expect("copied");
     wait_for("the doubt", PATIENCE, || server.field("raft_hazard").contains("other nodes may refuse"));
+}
+
+#[test]
+fn the_second_certificate_of_a_server_is_reported_when_it_expires_first() {
+    const DAY: u64 = 86_400;
+    let _serial = serial(LIMIT);
+    let authority = Authority::new();
+    let (server, _) = node(&authority, "node", "");
+    found(&server);
+    require!(!server.connect().run("CONFIG GET tls-alt-cert-file").array().is_empty(), "tls-alt-cert-file");
+    assert_eq!(server.field("raft_certificate_expiring"), "no");
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    let second = authority.issue_for_algorithm("second", now - 80 * DAY, now + DAY, &rcgen::PKCS_ED25519);
+    let (certificate, key) = (text(&second.certificate), text(&second.key));
+    let line = format!("CONFIG SET tls-alt-cert-file {certificate} tls-alt-key-file {key}");
+    assert!(server.connect().run(&line).is_ok());
+    assert_eq!(server.field("raft_certificate_end_time_clients_own"), (now + DAY).to_string());
+    assert_eq!(server.field("raft_certificate_expiring"), "yes");
 }
 
 #[test]
