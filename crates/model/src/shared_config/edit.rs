@@ -88,6 +88,7 @@ impl Edit {
             change.items.users.insert(name.clone(), Some(user));
         }
         state.check_roles(&self.items, &change.items)?;
+        state.drop_deleted_roles(&mut change.items);
         state.stamp(&mut change.items);
         Decision::within_limit(state, change, trial)
     }

@@ -1,11 +1,11 @@
 //! The ACL roles of Valkey since 9.2. A role is shared as a user whose name no real user can have, so whatever stores,
 //! merges and passes on users does the same for roles.
 //!
-//! After a merge between groups, a user may name a role that another group has deleted. The user lacks the rights of that
-//! role until it is created again.
+//! After a merge between groups, a user may name a role that another group has deleted. No server shows that role, and the
+//! user does not get a later role of the same name.
 
-use super::rules::{Part, part};
-use super::{State, UsersAndSettings, Word};
+use super::rules::{Part, part, shortest};
+use super::{State, User, UsersAndSettings, Word};
 
 /// The prefix of a role's name among the users. It has a quote, which the name of a shared user cannot have.
 const PREFIX: &[u8] = b"\"role\"";
@@ -62,6 +62,24 @@ impl State {
         rules.iter().map(narrowed).collect()
     }
 
+    /// If `change` creates a role, adds the users who still name a deleted role of that name, without that role.
+    pub(super) fn drop_deleted_roles(&self, change: &mut UsersAndSettings) {
+        let is_created = |record: &Word| {
+            role_of(record).is_some()
+                && !self.users.contains_key(record)
+                && matches!(change.users.get(record), Some(Some(_)))
+        };
+        if !change.users.keys().any(is_created) {
+            return;
+        }
+        let others = self.users.iter().filter(|(name, _)| !change.users.contains_key(*name));
+        let holders = others.filter(|(_, user)| held_by(&user.rules).any(|record| is_created(&record)));
+        let narrowed =
+            |user: &User| User { rules: shortest(&self.with_existing_roles(&user.rules)), ..*user };
+        let holders = Vec::from_iter(holders.map(|(name, user)| (name.clone(), Some(narrowed(user)))));
+        change.users.extend(holders);
+    }
+
     /// Refuses what a server would: a rule of `given` for a role that is missing after `change`, and the deletion of a role that
     /// a user keeps.
     pub(super) fn check_roles(
@@ -95,7 +113,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared_config::{Edit, EditId, SWITCH, Scope};
+    use crate::shared_config::{Change, Edit, EditId, SWITCH, Scope};
 
     fn words(line: &str) -> Vec<Word> {
         line.split(' ').map(Word::from).collect()
@@ -137,6 +155,19 @@ mod tests {
         assert!(state.honours(&checked));
         make(&mut state, &record_of(b"reader"), Some("-get")).unwrap();
         assert!(!state.honours(&checked));
+    }
+
+    #[test]
+    fn a_new_role_gives_no_rights_to_the_users_of_a_deleted_role_with_its_name() {
+        let mut state = with_a_reader();
+        make(&mut state, &record_of(b"deleted"), Some("+get")).unwrap();
+        make(&mut state, b"ann", Some("role=reader,deleted")).unwrap();
+        // Only a merge with another group's copy can delete a role that a user has.
+        let users = [(record_of(b"deleted"), None)].into();
+        let items = UsersAndSettings { users, ..UsersAndSettings::default() };
+        state.apply(&Change { version: state.version + 1, items, ..Change::default() });
+        make(&mut state, &record_of(b"deleted"), Some("+@all")).unwrap();
+        assert_eq!(state.users[&b"ann"[..]].rules, words("on role=reader"));
     }
 
     #[test]
