@@ -48,6 +48,7 @@ fn a_mistake_is_named_with_what_to_do_and_changes_nothing() {
         ("token --user ann", 2, "--gateway"),
         ("check-server", 2, "<PATH>"),
         ("check-server /no/redis-server", 1, "there is no program /no/redis-server"),
+        ("check-server /bin/true", 1, "/bin/true is no Redis or Valkey server"),
         ("renew", 1, "this machine is no node"),
         ("cli --help", 0, "Run redis-cli with"),
         ("man joni", 1, "there is no command joni"),

@@ -31,25 +31,32 @@ impl Programs {
         Ok(programs)
     }
 
-    /// Finds the programs, and asks nothing of the server.
+    /// Finds the programs, and accepts any release of Redis or Valkey.
     pub fn unchecked(server: &Path, module: Option<&Path>) -> Result<Programs> {
         let server =
             find_program(server).ok_or_else(|| format!("there is no program {}", server.display()))?;
-        Ok(Programs { server, module: find_module(module)? })
+        let programs = Programs { server, module: find_module(module)? };
+        programs.release().map(|_| programs)
+    }
+
+    /// All that the server prints when it is run with these arguments.
+    fn said(&self, arguments: &[&str]) -> Result<String> {
+        let output = Command::new(&self.server).args(arguments).stdin(Stdio::null()).output();
+        let output = output.map_err(|error| format!("cannot run {}: {error}", self.server.display()))?;
+        Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    }
+
+    fn release(&self) -> Result<Server> {
+        version(&self.said(&["--version"])?).ok_or_else(|| {
+            format!("{} is no Redis or Valkey server: its --version names none", self.server.display())
+        })
     }
 
     fn check_server(&self) -> Result<()> {
         let name = self.server.display();
-        let said = |arguments: &[&str]| {
-            let output = Command::new(&self.server).args(arguments).stdin(Stdio::null()).output();
-            let output = output.map_err(|error| format!("cannot run {name}: {error}"))?;
-            Ok::<_, String>(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-        };
-        let server = version(&said(&["--version"])?)
-            .ok_or_else(|| format!("{name} is no Redis or Valkey server: its --version names none"))?;
-        server.refusal().map_or(Ok(()), Err)?;
+        self.release()?.refusal().map_or(Ok(()), Err)?;
         // Only a server with TLS knows the setting, and so complains about its value. Either server exits at once.
-        match said(&["--port", "0", "--tls-port", "none"])?.contains("integer") {
+        match self.said(&["--port", "0", "--tls-port", "none"])?.contains("integer") {
             true => Ok(()),
             false => {
                 Err(format!("{name} was built without TLS: install Debian's, or build it with BUILD_TLS=yes"))
