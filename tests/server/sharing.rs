@@ -1,7 +1,7 @@
 //! Users and settings that belong to the cluster, and nodes that differ in their own.
 
 mod logins;
-mod roles;
+pub mod roles;
 mod settings;
 
 use cluster::damage::raftlog_tool;

@@ -4,7 +4,7 @@ use super::{log_in, ok, refused, wait_field};
 use crate::gateway::{forwarding, ready, setup};
 use cluster::{CALM, Connection, Options, PATIENCE, Server, Setup, require, seconds, serial, wait_for};
 
-fn has_roles() -> bool {
+pub fn has_roles() -> bool {
     !Server::start(Setup::plain()).connect().run("ACL ROLES").is_error("")
 }
 

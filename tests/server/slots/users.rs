@@ -3,8 +3,9 @@
 use super::says;
 use super::stage::node;
 use crate::backups::back_up;
+use crate::sharing::roles::has_roles;
 use crate::sharing::{log_in, users};
-use cluster::{CALM, Cluster, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
+use cluster::{CALM, Cluster, Options, PATIENCE, Server, Setup, require, seconds, serial, wait_for};
 use redisraft_frontend::slots::{Group, Map};
 
 const ARGUMENTS: [&str; 3] = ["share-config=yes", "cluster-user=peer", "cluster-password=first"];
@@ -102,4 +103,31 @@ fn users_hold_in_groups_that_join_were_down_or_are_restored_and_none_comes_back(
         .iter()
         .for_each(|it| wait_users(it, "default last peer"));
     wait_users(&clone, "default last peer tester");
+}
+
+#[test]
+fn a_user_who_was_given_a_deleted_role_does_not_get_the_next_one_of_that_name() {
+    let _serial = serial(seconds(300));
+    require!(has_roles(), "ACL roles");
+    let (mut a, mut b) = (start(1, "ann"), start(1, "own"));
+    let mut map = Map::new("d", "a", &report(&a).cluster_id, report(&a).nodes);
+    let of_b = map.admit("b", report(&b)).unwrap();
+    store(&a, &map);
+    store(&b, &of_b);
+    says(&mut b.connect(0), "ACL SETROLE staff ~* +get", "OK");
+
+    b.kill(0);
+    is_pending(a.server_at(0), "ACL DELROLE staff", "group b");
+    a.kill(0);
+    b.restart(0);
+    b.server_at(0).wait_leading();
+    is_pending(b.server_at(0), "ACL SETUSER zed on >secret role=staff", "group a");
+    a.restart(0);
+    wait_users(a.server_at(0), "ann default peer zed");
+    wait_for("the deletion", PATIENCE, || b.connect(0).run("ACL ROLES").array().is_empty());
+
+    says(&mut a.connect(0), "ACL SETROLE staff ~* +@all", "OK");
+    for group in [&a, &b] {
+        assert!(log_in(group.server_at(0), "zed secret").unwrap().run("DBSIZE").is_error("NOPERM"));
+    }
 }

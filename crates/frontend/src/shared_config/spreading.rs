@@ -45,9 +45,11 @@ impl Spreading {
                 it.blockers.push("this group tells nothing before RAFT.GROUP RESUME".into())
             }
             Some(map) => {
-                let names: Vec<&Word> = match edit.scope {
-                    Scope::AllUsers => state.names_after(b"").collect(),
-                    _ => edit.items.users.keys().collect(),
+                // Users may have lost the deleted role of that name. No group must get the new role before that loss.
+                let recreates_role = edit.items.users.keys().any(|name| state.is_recreated_role(name));
+                let names: Vec<&Word> = match edit.scope == Scope::AllUsers || recreates_role {
+                    true => state.names_after(b"").collect(),
+                    false => edit.items.users.keys().collect(),
                 };
                 it.records = state.copy(names);
                 it.has_crossed = it.records.stamps.values().any(|stamp| stamp.copied > since);
@@ -86,6 +88,7 @@ impl Spreading {
 mod tests {
     use super::*;
     use crate::shared_config::gossip::tests::{founded, maps};
+    use redisraft_model::shared_config::roles;
 
     #[test]
     fn the_usual_reply_needs_every_group_and_no_change_that_has_crossed() {
@@ -116,5 +119,21 @@ mod tests {
         other.set("ann", None);
         state.make(Edit::of_copy(Scope::Amend, "d", other.copy(other.names_after(b"")))).unwrap();
         assert!(said(&state, "id", Ok("OK")).contains("send it again"));
+    }
+
+    #[test]
+    fn a_role_with_a_deleted_ones_name_is_pushed_together_with_all_users() {
+        let (mut state, [map, _]) = (founded(), maps());
+        let status = Status { cluster_id: "id".into(), ..Status::default() };
+        let pushes_users = [true, false, true, true].map(|exists| {
+            let rules = exists.then(|| vec!["+get".into()]);
+            let edit = Edit::of_users(Scope::Amend, [(roles::record_of(b"reader"), rules)]);
+            state.make(edit.clone()).unwrap();
+            Spreading::new(&edit, state.version, &state, Some(&map), &status)
+                .records
+                .users
+                .contains_key(&b"ann"[..])
+        });
+        assert_eq!(pushes_users, [false, false, true, false]);
     }
 }

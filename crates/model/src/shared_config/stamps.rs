@@ -7,7 +7,7 @@
 //! * N15 A deletion outranks every change of the user that it deletes, and its stamp stays. So no copy brings that user
 //!   back: not one of a group that was down, of a backup, or of a group that has changed it meanwhile.
 
-use super::{Edit, SWITCH, Scope, State, User, UsersAndSettings, Word, rules};
+use super::{Edit, SWITCH, Scope, State, User, UsersAndSettings, Word, roles, rules};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -62,6 +62,14 @@ impl State {
     /// Whether this group has taken the deployment's users, or a change of `default`, from a copy.
     pub fn has_users_of_another_group(&self) -> bool {
         self.stamps.get(DEFAULT).is_some_and(|stamp| stamp.copied > 0)
+    }
+
+    /// Whether the last change of this name has created a role whose name was used before.
+    pub fn is_recreated_role(&self, name: &[u8]) -> bool {
+        let is_recreated = |stamp: &Stamp| stamp.life > 1 && stamp.revision == 0;
+        roles::role_of(name).is_some()
+            && self.users.contains_key(name)
+            && self.stamps.get(name).is_some_and(is_recreated)
     }
 
     fn rank(&self, name: &[u8]) -> Rank<'_> {
