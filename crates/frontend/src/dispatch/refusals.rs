@@ -17,6 +17,8 @@ pub const FOLLOWS_PAUSE: &str = "not supported: Valkey would not replicate this 
 /// `DEBUG` subcommands that change neither the dataset nor the replication stream. Their replies describe this node's
 /// own dataset and are not linearizable.
 const DEBUG_ALLOWED: &[&[u8]] = &[
+    b"allocsize-slots-assert",
+    b"bitmap-raw",
     b"client-enforce-reply-list",
     b"client-eviction",
     b"dict-resizing",
@@ -27,6 +29,7 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
     b"htstats",
     b"htstats-key",
     b"jmap",
+    b"keysizes-hist-assert",
     b"listpack",
     b"log",
     b"mallctl",
@@ -42,6 +45,7 @@ const DEBUG_ALLOWED: &[&[u8]] = &[
     b"set-active-expire",
     b"set-disable-deny-scripts",
     b"sleep",
+    b"stream-stats-assert",
     b"stringmatch-len",
     b"stringmatch-test",
     b"structsize",
@@ -168,7 +172,7 @@ pub fn denial(class: Class, command: &[&[u8]], is_removed: bool, status: &Status
         b"subscribe" | b"psubscribe" | b"ssubscribe" => GROUP_HAS_LEFT,
         b"select" if member_server(status).is_some() => "ERR DB index is out of range",
         b"debug" => {
-            "ERR not supported: this DEBUG subcommand would change one node's dataset behind raft's back"
+            "ERR not supported: this DEBUG subcommand may change one node's dataset behind raft's back"
         }
         b"script" if is_second(b"debug") => scripts::NO_DEBUGGER,
         b"script" | b"eval" | b"eval_ro" | b"function" => scripts::HIDES_WRITES,

@@ -25,7 +25,8 @@ const UNKNOWN_RULES: &str = "ERR this gateway's server does not know an ACL rule
 pub const SHUTDOWN_SETTINGS: [&str; 2] = ["shutdown-on-sigint", "shutdown-on-sigterm"];
 
 /// The subcommands of `DEBUG` that look at the local dataset.
-const DEBUG_OF_DATASET: [&str; 9] = [
+const DEBUG_OF_DATASET: [&str; 10] = [
+    "bitmap-raw",
     "digest",
     "digest-value",
     "htstats",
