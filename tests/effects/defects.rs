@@ -18,6 +18,8 @@ const LAST_DELETED: &str = "XADD k 1000 f v;XADD k 3000 f v;XDEL k 3000";
 const TWO_BLOCKS: &str = "XADD k 1 f v;XADD k 2 f v;XADD k 4 f v;XADD k 5 f v;XDEL k 4";
 const EXPIRING: &str = "HSET fields n 1;HPEXPIREAT fields 9000000000000 FIELDS 1 n";
 const SCORES: &str = "ZADD k 5 m;ZADD filter inf m 1 n";
+/// A dump of an unknown type, without a checksum.
+const UNLOADABLE: &[u8] = b"\xc8\x09\0\0\0\0\0\0\0\0\0";
 
 const CASES: [Case; 22] = [
     ["", "BITFIELD k OVERFLOW FAIL INCRBY u8 #5 -1", "STRLEN k", "6"],
@@ -90,9 +92,14 @@ fn calls_that_a_server_replicates_or_dumps_wrongly_work_on_all_nodes() {
         if plain.run(read).is_error("ERR unknown command") {
             continue;
         }
-        // That `RESTORE` would crash some plain servers.
-        let theirs =
-            if call.contains(&dump) { plain.run("SET k v") } else { plain.call(&call).expect("a reply") };
+        // That `RESTORE` would crash some plain servers, so they get a dump that none loads. Newer ones refuse the time.
+        let theirs = match call.contains(&dump) {
+            true => match plain.call(&[&call[0][..], &call[1], &call[2], UNLOADABLE]).expect("a reply") {
+                refusal if refusal.is_error("ERR invalid expire time") => refusal,
+                _ => plain.run("SET k v"),
+            },
+            false => plain.call(&call).expect("a reply"),
+        };
         for (client, form) in [
             (0, Form::Alone),
             (0, Form::Transaction),

@@ -114,6 +114,7 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
             }
         }),
         Plan::Omits(words) => without(&words),
+        Plan::LivesTooLong(at) if refuses_long_life(ctx, command[at].bytes()) => replicated(),
         Plan::LivesTooLong(at) => with_word(at, LONGEST_LIFE_MS.to_string()),
         // The dry run answers only with a refusal. The user needs no right to scripts.
         Plan::Imports => ctx.call_as(How { is_dry_run: true, ..how }, name, &command[1..]).or_else(|| {
@@ -128,6 +129,14 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
         }),
         Plan::Refused(_) => unreachable!("the caller gives the error"),
     }
+}
+
+/// Whether the server refuses this time to live in `RESTORE`, as the newer ones do. The trial has a dump of an unknown
+/// type and without a checksum, which no server loads.
+fn refuses_long_life(ctx: &Ctx, life_ms: &[u8]) -> bool {
+    let trial: [&[u8]; 5] =
+        [b"RESTORE", b"\0raft\0trial", life_ms, b"\xc8\x09\0\0\0\0\0\0\0\0\0", b"REPLACE"];
+    ctx.call_words(How::PLAIN, &trial).is_some_and(|reply| reply.text().contains("invalid expire time"))
 }
 
 /// False if the key has another type, which the server then reports.

@@ -64,7 +64,7 @@ pub enum Plan {
     AlwaysReplicated,
     /// The command runs without these words, which later ones override.
     Omits(Vec<usize>),
-    /// The command runs with [`LONGEST_LIFE_MS`] in place of this word.
+    /// The command runs with [`LONGEST_LIFE_MS`] in place of this word, unless the server refuses the word itself.
     LivesTooLong(usize),
     /// The `HIMPORT SET` has its fields with it: see [`fieldsets`].
     Imports,
