@@ -261,7 +261,7 @@ fn the_second_certificate_of_a_server_is_reported_when_it_expires_first() {
     require!(!server.connect().run("CONFIG GET tls-alt-cert-file").array().is_empty(), "tls-alt-cert-file");
     assert_eq!(server.field("raft_certificate_expiring"), "no");
     let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
-    let second = authority.issue_for_algorithm("second", now - 80 * DAY, now + DAY, &rcgen::PKCS_ED25519);
+    let second = authority.issue_for_algorithm("second", now - 80 * DAY, now + DAY, &rcgen::PKCS_RSA_SHA256);
     let (certificate, key) = (text(&second.certificate), text(&second.key));
     let line = format!("CONFIG SET tls-alt-cert-file {certificate} tls-alt-key-file {key}");
     assert!(server.connect().run(&line).is_ok());
