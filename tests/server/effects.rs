@@ -350,7 +350,7 @@ fn exact_trim_of_acknowledged_entries_acts_as_on_a_plain_server() {
 }
 
 /// Their replies depend on chance, on the moment, or on the memory of one process.
-const NOT_COMPARED: [&str; 34] = [
+const NOT_COMPARED: [&str; 38] = [
     "lolwut",
     "spop",
     "srandmember",
@@ -370,6 +370,10 @@ const NOT_COMPARED: [&str; 34] = [
     "pexpiretime",
     "hexpiretime",
     "hpexpiretime",
+    "sttl",
+    "spttl",
+    "sexpiretime",
+    "spexpiretime",
     "object|idletime",
     "object|freq",
     "object|refcount",
