@@ -6,10 +6,13 @@
 # the gateway.
 
 namespace eval gateway {
+    # The name of the suite's client library.
+    variable library [expr {[namespace exists ::valkey] ? "valkey" : "redis"}]
     # The connection to the leader, once it is open.
     variable leader {}
-    # By connection: the selected database, and whether a transaction is open.
+    # By connection: the selected database, how often it has sent PSUBSCRIBE, and whether a transaction is open.
     variable database
+    variable patterns
     variable is_queuing
 }
 
@@ -17,7 +20,7 @@ namespace eval gateway {
 proc gateway::recipient {name first} {
     switch -glob -- [string tolower "$name $first"] {
         "debug log" - "debug protocol" - "debug replybuffer" { return gateway }
-        "debug *" - "info *" - "latency *" - "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
+        "debug *" - "info *" - "latency *" - "memory stats" - "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
         "config set" - "config resetstat" - "acl setuser" - "acl deluser" - "ping " { return both }
         default { return gateway }
     }
@@ -27,12 +30,12 @@ proc gateway::ask_leader {id name arguments} {
     variable leader
     variable database
     if {$leader eq {}} {
-        set leader [string map {::redis::redisHandle {}} [redis 127.0.0.1 $::env(LEADER_PORT)]]
+        set leader [regsub {^.*Handle} [$::gateway::library 127.0.0.1 $::env(LEADER_PORT)] {}]
     }
     if {[string equal -nocase $name debug]} {
-        ::redis::send_unchanged $leader select [expr {[info exists database($id)] ? $database($id) : 0}]
+        send_unchanged $leader select [expr {[info exists database($id)] ? $database($id) : 0}]
     }
-    set reply [::redis::send_unchanged $leader $name $arguments]
+    set reply [send_unchanged $leader $name $arguments]
     if {[string equal -nocase $name info]} {
         regsub {\nblocked_clients:\d+} $reply "\nblocked_clients:[count_blocked]" reply
     }
@@ -42,26 +45,31 @@ proc gateway::ask_leader {id name arguments} {
 # Counts the leader's blocked clients without the gateway's RAFT.TAP connection, which blocked_clients includes.
 proc gateway::count_blocked {} {
     variable leader
-    regexp -all -line -nocase { flags=\w*b.* cmd=(?!raft\.tap)} [::redis::send_unchanged $leader client list]
+    regexp -all -line -nocase { flags=\w*b.* cmd=(?!raft\.tap)} [send_unchanged $leader client list]
 }
 
 proc gateway::send {id name arguments} {
     variable database
+    variable patterns
     variable is_queuing
     switch -- [string tolower $name] {
         select { set database($id) [lindex $arguments 0] }
         multi { set is_queuing($id) 1 }
         exec - discard - reset { unset -nocomplain is_queuing($id) }
     }
+    # As at a replica, a new subscriber can get the events of writes that were just answered. The tests expect none.
+    if {[string equal -nocase $name psubscribe] && [incr patterns($id)] == 1} {
+        after 100
+    }
     set recipient [recipient $name [string range [lindex $arguments 0] 0 20]]
-    set is_pipelined [expr {$::redis::deferred($id) && ![string equal -nocase $name config]}]
+    set is_pipelined [expr {[set ::${::gateway::library}::deferred($id)] && ![string equal -nocase $name config]}]
     if {$recipient eq "gateway" || $is_pipelined || [info exists is_queuing($id)]} {
-        return [::redis::send_unchanged $id $name $arguments]
+        return [send_unchanged $id $name $arguments]
     }
     if {$recipient eq "leader"} {
         return [ask_leader $id $name $arguments]
     }
-    set reply [::redis::send_unchanged $id $name $arguments]
+    set reply [send_unchanged $id $name $arguments]
     # The suite writes back all settings that it has read from the gateway. The leader must keep its port and raft.*
     # settings.
     if {![regexp {^(raft\..*|port)$} [lindex $arguments 1]]} {
@@ -70,5 +78,6 @@ proc gateway::send {id name arguments} {
     return $reply
 }
 
-rename ::redis::__dispatch__raw__ ::redis::send_unchanged
-interp alias {} ::redis::__dispatch__raw__ {} ::gateway::send
+rename ::${gateway::library}::__dispatch__raw__ ::${gateway::library}::send_unchanged
+interp alias {} ::gateway::send_unchanged {} ::${gateway::library}::send_unchanged
+interp alias {} ::${gateway::library}::__dispatch__raw__ {} ::gateway::send
