@@ -75,6 +75,16 @@ fn a_fieldset_of_himport_works_at_every_server_and_after_a_hand_over() {
 }
 
 #[test]
+fn bzmove_from_a_key_to_itself_does_not_block_at_any_server() {
+    let _serial = serial(seconds(120));
+    require!(has_command("bzmove"), "BZMOVE");
+    let (cluster, gateway) = with_gateway();
+    for mut client in [cluster.connect(0), cluster.connect(1), gateway.connect()] {
+        assert_eq!(client.run("BZMOVE same same MAX 0 COUNT 5"), Value::Nil);
+    }
+}
+
+#[test]
 fn a_newer_scan_misses_nothing_after_a_hand_over() {
     let _serial = serial(seconds(120));
     let scans = [

@@ -173,7 +173,10 @@ fn look_now(ctx: &Ctx, state: &'static Serving) {
 pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     let words = resolve_ids(ctx, command);
     let texts = OwnedStr::borrow_all(&words);
-    let on_nothing = if ctx.can_block() { OnNothing::Block } else { OnNothing::Answer };
+    // The server answers `BZMOVE` from a key to itself at once, because nothing can ever move.
+    let is_futile =
+        matches!(command, [name, from, to, ..] if name.is("bzmove") && from.bytes() == to.bytes());
+    let on_nothing = if ctx.can_block() && !is_futile { OnNothing::Block } else { OnNothing::Answer };
     match try_now(ctx, state, &texts, on_nothing) {
         Tried::Answered => Done,
         Tried::Empty => {
