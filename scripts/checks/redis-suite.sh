@@ -19,7 +19,8 @@ first_port="${PORT:-7391}"
 export LEADER_PORT=$((first_port + 1)) # the port of the leader behind a gateway
 long_tests=(fuzz stress 'cardinality of union' 'KEYSIZES - Test hyperloglog' 'after some time' '10000 numeric keys'
     'DBSIZE should be 10' 'SETNX against expired' 'performs GC correctly' 'does not leak' 'random access' 'consistency test'
-    'issue #4906' 'blocking FLUSHALL ASYNC' 'during the flush async' 'Corrupted sparse HyperLogLogs doesn' 'results with simd')
+    'issue #4906' 'blocking FLUSHALL ASYNC' 'during the flush async' 'Corrupted sparse HyperLogLogs doesn' 'results with simd'
+    'containing long chain' 'random batch')
 export_release_module
 
 fail() {
