@@ -43,6 +43,7 @@ pub fn read(dataset: &Dataset, db: u32, words: &[&[u8]]) -> Vec<u8> {
                 used.map(|(db, keys)| format!("db{db}:keys={keys}\r\n")).collect::<String>().as_bytes(),
             ))
         }
+        [b"INFO", b"memory"] => b"$24\r\nmem_allocator:jemalloc\r\n\r\n".into(),
         [b"MEMORY", b"USAGE", _] => b":100\r\n".into(),
         // No client uses `RAFT.ONCE` or functions.
         [b"TYPE", _] => b"+none\r\n".into(),
