@@ -21,7 +21,8 @@ proc gateway::recipient {name first} {
     switch -glob -- [string tolower "$name $first"] {
         "debug log" - "debug protocol" - "debug replybuffer" { return gateway }
         "debug pause-cron" { return both }
-        "debug *" - "info *" - "latency *" - "memory stats" - "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
+        "debug *" - "info *" - "latency *" - "memory stats" { return leader }
+        "save *" - "bgsave *" - "bgrewriteaof *" - "function stats" { return leader }
         "config set" - "config resetstat" - "acl setuser" - "acl deluser" - "ping " { return both }
         default { return gateway }
     }
