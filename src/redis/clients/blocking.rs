@@ -173,10 +173,8 @@ fn look_now(ctx: &Ctx, state: &'static Serving) {
 pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     let words = resolve_ids(ctx, command);
     let texts = OwnedStr::borrow_all(&words);
-    // The server answers `BZMOVE` from a key to itself at once, because nothing can ever move.
-    let is_futile =
-        matches!(command, [name, from, to, ..] if name.is("bzmove") && from.bytes() == to.bytes());
-    let on_nothing = if ctx.can_block() && !is_futile { OnNothing::Block } else { OnNothing::Answer };
+    let may_wait = ctx.can_block() && !timeouts::never_waits(&bytes_of(&texts));
+    let on_nothing = if may_wait { OnNothing::Block } else { OnNothing::Answer };
     match try_now(ctx, state, &texts, on_nothing) {
         Tried::Answered => Done,
         Tried::Empty => {

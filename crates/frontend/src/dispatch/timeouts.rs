@@ -51,6 +51,11 @@ pub fn is_known(name: &[u8]) -> bool {
     row(name).is_some()
 }
 
+/// The server answers `BZMOVE` from a key to itself at once, because nothing can ever move.
+pub fn never_waits(words: &[&[u8]]) -> bool {
+    matches!(words, [name, from, to, ..] if name.eq_ignore_ascii_case(b"bzmove") && from == to)
+}
+
 /// The position and unit of the timeout, or `None` for a command that is not known.
 fn find(table: &CommandTable, words: &[&[u8]]) -> Option<(Option<usize>, Unit)> {
     let documented = || table.documented_timeout(words[0]).map(|position| (Some(position), Unit::Seconds));
@@ -117,6 +122,12 @@ mod tests {
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
+    }
+
+    #[test]
+    fn only_a_move_from_a_sorted_set_to_itself_never_waits() {
+        let lines = ["bZmove k k MIN 0", "BZMOVE k other MIN 0", "BLMOVE k k LEFT LEFT 0"];
+        assert_eq!(lines.map(|line| never_waits(&words(line))), [true, false, false]);
     }
 
     #[test]
