@@ -217,7 +217,11 @@ impl Write for Running {
     }
 }
 
-pub struct PastServer(Box<dyn Stream>);
+pub struct PastServer {
+    stream: Box<dyn Stream>,
+    /// `None` until the server has been asked.
+    has_jemalloc: Option<bool>,
+}
 
 /// Why the server has ended, by the end of its log and the first bytes of its input.
 fn explain(log: &str, magic: &[u8]) -> String {
@@ -299,16 +303,16 @@ fn has_failed(error: io::Error) -> String {
 
 impl PastServer {
     pub fn new(stream: Box<dyn Stream>) -> PastServer {
-        PastServer(stream)
+        PastServer { stream, has_jemalloc: None }
     }
 
     pub(super) fn pipeline(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, String> {
-        pipeline(&mut self.0, commands).map_err(has_failed)
+        pipeline(&mut self.stream, commands).map_err(has_failed)
     }
 
     /// Like [`PastServer::pipeline`], but an error is a reply.
     pub(super) fn pipeline_with_errors(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, String> {
-        pipeline_with_errors(&mut self.0, commands).map_err(has_failed)
+        pipeline_with_errors(&mut self.stream, commands).map_err(has_failed)
     }
 
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, String> {
@@ -401,9 +405,12 @@ impl PastServer {
     /// The memory of each value. Without jemalloc, `MEMORY USAGE` of Redis since 8.6 can crash on a module's value, so
     /// only the server's own types are measured there.
     fn sizes(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Option<u64>>, String> {
-        let memory = self.call(&[b"INFO", b"memory"])?.text().unwrap_or_default();
-        let are_safe = match info_field(&memory, "mem_allocator").is_some_and(|it| it.starts_with("jemalloc"))
-        {
+        if self.has_jemalloc.is_none() {
+            let memory = self.call(&[b"INFO", b"memory"])?.text().unwrap_or_default();
+            self.has_jemalloc =
+                Some(info_field(&memory, "mem_allocator").is_some_and(|it| it.starts_with("jemalloc")));
+        }
+        let are_safe = match self.has_jemalloc == Some(true) {
             true => vec![true; keys.len()],
             false => {
                 let kinds = self.pipeline(&Vec::from_iter(keys.iter().map(|key| vec![&b"TYPE"[..], key])))?;
@@ -538,6 +545,15 @@ mod tests {
             let last = text.lines().rfind(|line| line.contains("rdbcompression"));
             assert_eq!(last, Some(&*format!("rdbcompression {used}")));
         }
+    }
+
+    #[test]
+    fn without_jemalloc_only_the_servers_own_types_are_measured() {
+        let mut server = PastServer::new(Box::new(Trickle(
+            b"$20\r\nmem_allocator:libc\r\n\r\n+MBbloom--\r\n+hash\r\n:70\r\n+string\r\n:50\r\n",
+        )));
+        assert_eq!(server.sizes(&[b"filter".into(), b"fields".into()]), Ok(vec![None, Some(70)]));
+        assert_eq!(server.sizes(&[b"text".into()]), Ok(vec![Some(50)]), "the allocator is asked for once");
     }
 
     #[test]
