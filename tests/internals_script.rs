@@ -41,7 +41,7 @@ fn a_new_field_another_prototype_and_a_missing_function_are_named() {
 }
 
 #[test]
-fn comments_valkeys_names_and_unused_structures_make_no_difference() {
+fn the_script_ignores_comments_renaming_by_valkey_and_structures_that_the_module_does_not_use() {
     for (old, new) in [("a comment", "another"), ("RedisModule", "ValkeyModule"), ("int first", "long first")]
     {
         assert_eq!(compare(old, new), (0, "0 of 2 declarations differ\n".into()));

@@ -62,7 +62,8 @@ impl State {
         rules.iter().map(narrowed).collect()
     }
 
-    /// If `change` creates a role, adds the users who still name a deleted role of that name, without that role.
+    /// A user may still name a role that was deleted. If `change` creates a role of that name, this extends `change` to
+    /// take the name from such users, so that they do not get the rights of the new role.
     pub(super) fn drop_deleted_roles(&self, change: &mut UsersAndSettings) {
         let is_created = |record: &Word| {
             role_of(record).is_some()

@@ -149,7 +149,7 @@ unsafe extern "C" fn on_key(ctx: Context, name: Text, key: *mut raw::RedisModule
     scan.keys += 1;
 }
 
-/// The server's digest of one value in the selected database. Use it only for types whose size bounds the time of that.
+/// The server's digest of one value in the selected database. It reads the whole value, so use it only for small ones.
 pub fn digest_of(ctx: &Ctx, key: &[u8]) -> Option<Digest> {
     let (name, mut digest) = (OwnedStr::new(key), [0; DIGEST_BYTES]);
     // SAFETY: the function has this signature, and `digest` has checked the layout of a handle, which is closed.
