@@ -320,6 +320,16 @@ fn every_symbol_outside_the_module_api_is_listed() {
     );
 }
 
+#[test]
+fn every_fallback_of_the_module_has_a_test() {
+    let test = fs::read_to_string(root().join("tests/server/fallbacks.rs")).expect("the test");
+    let sources = files("src/redis", &[".rs"]);
+    let text = sources.iter().flat_map(|(_, text)| text.split_whitespace()).collect::<String>();
+    let features = literals(&text, "probes::probe(");
+    assert!(features.len() > 5, "only {features:?} were found");
+    assert_eq!(features.iter().find(|name| !test.contains(&format!("\"{name}\""))), None);
+}
+
 /// A parser is known by its name, so one with another name goes unnoticed.
 #[test]
 fn every_parser_has_a_fuzz_target() {

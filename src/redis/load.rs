@@ -321,7 +321,7 @@ fn start(
     scans::start(ctx, serving)?;
     fieldsets::start(serving);
     signals::install(waker.as_fd());
-    child::install();
+    child::install()?;
     forks::install(bridge.clone());
     crash::install();
     if setup.settings.persist {

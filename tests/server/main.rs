@@ -33,6 +33,7 @@ mod endorsed_reads;
 mod erasure;
 mod failing_commands;
 mod failover;
+mod fallbacks;
 mod faults;
 mod forks;
 mod forwarding;

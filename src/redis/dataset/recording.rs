@@ -6,24 +6,18 @@ use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::marks;
 use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::output;
-use crate::redis::sys::probes;
 use redisraft_frontend::gateways::recorder::{Recorder, Stream};
 use redisraft_model::records::notifications::Classes;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 
 #[derive(Default)]
 pub struct Recording {
     recorder: RefCell<Recorder>,
-    /// The module cannot see the events of this server. Gateways find no records, and disconnect their subscribers.
-    is_impossible: Cell<bool>,
 }
 
 impl Recording {
     /// To be called on a leader between the effects of a turn and its mark, and on any other node once in each turn.
     pub fn end_turn(&'static self, ctx: &Ctx, state: &'static Serving) {
-        if self.is_impossible.get() {
-            return;
-        }
         let (demand, was_on) = (state.bridge.notification_demand.get(), self.recorder.borrow().is_on());
         let stream = match state.gate.is_open() {
             false => Stream::Closed,
@@ -37,19 +31,11 @@ impl Recording {
             state.bridge.receipts.begin_giving();
         }
         if is_on && !was_on {
-            let begun =
-                notifications::begin_recording(move |class, &Notification { database, event, key }| {
-                    if state.gate.leads() {
-                        self.recorder.borrow_mut().note(class, database as u32, event, key);
-                    }
-                });
-            if let Err(error) = begun {
-                self.is_impossible.set(true);
-                return probes::degrade(
-                    "recorded_events",
-                    format!("gateways get no keyspace notifications while this node leads: {error}"),
-                );
-            }
+            notifications::begin_recording(move |class, &Notification { database, event, key }| {
+                if state.gate.leads() {
+                    self.recorder.borrow_mut().note(class, database as u32, event, key);
+                }
+            });
             if state.gate.leads() {
                 implicit_deletions::watch(state);
             }

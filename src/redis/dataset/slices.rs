@@ -56,16 +56,8 @@ impl Slicer {
 
     fn carry_out(&self, ctx: &Ctx, order: Order) -> Result<Slice, Unread> {
         let (began_us, server) = (clock::now_us(), self.server.ok_or(Unread::Unable)?);
-        let find = || {
-            Functions::find(ctx, server)
-                .map_err(|reason| {
-                    probes::degrade(
-                        "slices",
-                        format!("datasets are compared by forks, and not in slices: {reason}"),
-                    )
-                })
-                .ok()
-        };
+        let loss = "datasets are compared by forks, and not in slices";
+        let find = || probes::probe("slices", loss, || Functions::find(ctx, server));
         let functions = self.functions.get_or_init(find).as_ref().ok_or(Unread::Unable)?;
         let keys =
             Keys { ctx, server, databases: Databases::new(ctx, functions), long_values: &self.long_values };

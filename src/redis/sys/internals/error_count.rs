@@ -24,12 +24,12 @@ pub fn learn<T>(ctx: &Ctx, fail: impl FnOnce() -> T) -> T {
     let mut found: Vec<*mut u64> = words.filter(|word| Some(read(*word)) == before).collect();
     let result = fail();
     found.retain(|word| Some(read(*word)) == before.map(|before| before + 1));
-    match found[..] {
-        [word] => PLACE.store(word, Relaxed),
-        _ => probes::degrade(
-            "error_count",
-            "this server hides its count of errors: a follower needs more time for each command",
-        ),
+    let find = || match found[..] {
+        [word] => Ok(word),
+        _ => Err("this server hides its count of errors".into()),
+    };
+    if let Some(word) = probes::probe("error_count", "a follower needs more time for each command", find) {
+        PLACE.store(word, Relaxed);
     }
     result
 }

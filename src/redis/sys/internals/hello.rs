@@ -25,10 +25,8 @@ pub fn disguise(ctx: &Ctx, says_master: impl Fn() -> bool + 'static) {
         && ctx.is_replica()
         && let Some(command) = Command::find(c"hello")
     {
-        let found = find(ctx, command, Box::new(says_master)).map_err(|error| {
-            probes::degrade("hello", format!("HELLO shows this node as a replica: {error}"))
-        });
-        FOUND.get_or_init(|| found.ok());
+        let find = || find(ctx, command, Box::new(says_master));
+        FOUND.get_or_init(|| probes::probe("hello", "HELLO shows this node as a replica", find));
     }
 }
 

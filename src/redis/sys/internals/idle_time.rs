@@ -44,12 +44,9 @@ pub fn learn(ctx: &Ctx, id: u64) {
     };
     // A client that has no connection, such as that of a script, proves nothing.
     let Some(word) = WORD.get().is_none().then(|| Client::with(id, search)).flatten() else { return };
-    if WORD.get_or_init(|| word).is_none() {
-        probes::degrade(
-            "idle_time",
-            "keep timeout at 0, or it may close clients that wait for a forwarded command: the clients of this server differ from those that the module knows",
-        );
-    }
+    let loss = "keep timeout at 0, or it may close clients that wait for a forwarded command";
+    let find = || word.ok_or("the clients of this server differ from those that the module knows".into());
+    WORD.get_or_init(|| probes::probe("idle_time", loss, find));
 }
 
 /// Does nothing if the client is gone, or unless [`learn`] has found the field.

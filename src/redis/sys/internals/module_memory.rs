@@ -16,7 +16,7 @@ type Text = *mut raw::RedisModuleString;
 pub(super) type Measure =
     unsafe extern "C" fn(name: Text, value: Text, samples: usize, database: c_int) -> usize;
 
-/// The server's function that asks the value's own module.
+/// The server's function that asks a module how much memory one of its values takes.
 // SAFETY: the function has this signature in all servers.
 pub(super) static MEASURE: LazyLock<Result<Measure, String>> =
     LazyLock::new(|| unsafe { function(c"moduleGetMemUsage") });
@@ -36,17 +36,13 @@ pub fn bytes_of(ctx: &Ctx, key: &[u8], samples: usize) -> Option<u64> {
         let opened = api!(RedisModule_OpenKey)(ctx.pointer(), name.pointer(), MODE as c_int).cast();
         let bytes = (api!(RedisModule_KeyType)(opened) == KeyType::Module as c_int).then(|| {
             let handle = opened.cast::<Handle>().read();
-            let is_known = (handle.ctx, handle.name, handle.mode) == (ctx.pointer(), name.pointer(), MODE as c_int);
-            match *MEASURE {
-                Ok(measure) if is_known => measure(handle.name, handle.value, samples, ctx.selected_database()) as u64,
-                _ => {
-                    probes::degrade(
-                        "module_memory",
-                        "a write of another module may pause the server, because this server does not show how large a value is before it is dumped",
-                    );
-                    0
-                }
-            }
+            let find = || match handle.was_opened_with(ctx, &name, MODE as c_int) {
+                true => MEASURE.clone(),
+                false => Err("an open key has another layout".into()),
+            };
+            let loss = "a write of another module may pause the server, because its value is dumped whatever its size";
+            let measure = probes::probe("module_memory", loss, find);
+            measure.map_or(0, |measure| measure(handle.name, handle.value, samples, ctx.selected_database()) as u64)
         });
         api!(RedisModule_CloseKey)(opened);
         bytes

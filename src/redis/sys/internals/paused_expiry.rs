@@ -47,12 +47,8 @@ pub fn end_turn(ctx: &Ctx, is_gate_open: bool) {
         }
         marks::flush_effects();
     };
-    if let Err(error) = with_expiry(look_up) {
-        probes::degrade(
-            "expiry_in_pause",
-            format!("keys that expire during CLIENT PAUSE stay on the other nodes until it ends: {error}"),
-        );
-    }
+    let loss = "keys that expire during CLIENT PAUSE stay on the other nodes until it ends";
+    probes::probe("expiry_in_pause", loss, || with_expiry(look_up));
     take();
 }
 

@@ -93,11 +93,12 @@ pub(in crate::redis::sys) unsafe fn check(command: *mut raw::RedisModuleCommandF
             return 0;
         }
         let client = of(command).map(symbols::client).filter(|client| !client.is_null());
-        let found = CLIENT_WORDS.into_iter().find(|at| client == Some(shown(command, *at)));
-        if found.is_none() {
-            probes::degrade("senders", "this server does not show who sends a command: data commands cost more, and CLIENT PAUSE and client-side caches do not work");
-        }
-        found.unwrap_or(0)
+        let find = || {
+            let found = CLIENT_WORDS.into_iter().find(|at| client == Some(shown(command, *at)));
+            found.ok_or("this server does not show who sends a command".into())
+        };
+        let loss = "data commands cost more, and CLIENT PAUSE and client-side caches do not work";
+        probes::probe("senders", loss, find).unwrap_or(0)
     });
 }
 

@@ -77,13 +77,17 @@ pub fn find() -> Result<(), String> {
 
 /// Whether `function` belongs to the server's executable rather than a library or module. Call this after [`find`].
 pub fn is_of_server(function: usize) -> bool {
-    // SAFETY: looks addresses up among what is loaded, and writes into a structure of this function.
-    let program = |address: *const c_void| unsafe {
+    let server = SYMBOLS.get().and_then(|symbols| file_of(symbols.protect as usize));
+    server.is_some() && server == file_of(function)
+}
+
+/// The base address of the program or library in which `address` lies.
+pub fn file_of(address: usize) -> Option<usize> {
+    // SAFETY: the address is only compared, and the result goes into a structure of this function.
+    unsafe {
         let mut found: libc::Dl_info = std::mem::zeroed();
-        (libc::dladdr(address, &mut found) != 0).then_some(found.dli_fbase)
-    };
-    let known = SYMBOLS.get().and_then(|symbols| program(symbols.protect as *const c_void));
-    known.is_some() && known == program(function as *const c_void)
+        (libc::dladdr(address as *const c_void, &mut found) != 0).then_some(found.dli_fbase.addr())
+    }
 }
 
 /// An address in the code of the server's executable.

@@ -59,6 +59,13 @@ pub(super) struct Handle {
     pub mode: c_int,
 }
 
+impl Handle {
+    /// Whether the fields hold what was passed to `RedisModule_OpenKey`, which shows that the layout is as assumed.
+    pub fn was_opened_with(&self, ctx: &Ctx, name: &OwnedStr, mode: c_int) -> bool {
+        (self.ctx, self.name, self.mode) == (ctx.pointer(), name.pointer(), mode)
+    }
+}
+
 /// A `RedisModuleScanCursor`.
 #[repr(C)]
 struct Cursor {
@@ -180,8 +187,7 @@ fn database_of(ctx: &Ctx) -> Option<Pointer> {
     // reading, so that the server announces no change.
     unsafe {
         let key = api!(RedisModule_OpenKey)(ctx.pointer(), name.pointer(), WRITE).cast::<Handle>();
-        let is_known = ((*key).ctx, (*key).name, (*key).mode) == (ctx.pointer(), name.pointer(), WRITE);
-        let database = is_known.then(|| {
+        let database = (*key).was_opened_with(ctx, &name, WRITE).then(|| {
             (*key).mode = READ;
             (*key).database
         });

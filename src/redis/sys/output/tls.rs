@@ -5,6 +5,7 @@
 
 use super::Offer;
 use super::layout::Connection;
+use crate::redis::sys::internals::symbols::file_of;
 use crate::redis::sys::probes;
 use nix::errno::Errno;
 use std::borrow::Cow;
@@ -33,6 +34,7 @@ const SSL_WORDS: [usize; 3] = [1, 2, 3];
 struct OpenSsl {
     /// The word of a connection that has its `SSL`.
     ssl_word: usize,
+    has_known_flags: bool,
     method: usize,
     get_wbio: unsafe extern "C" fn(Pointer) -> Pointer,
     set_wbio: unsafe extern "C" fn(Pointer, Pointer),
@@ -59,19 +61,12 @@ unsafe fn function<F: Copy>(library: Pointer, name: &CStr) -> Result<F, String> 
     }
 }
 
-/// The base address of the program or library in which `address` lies.
-fn file_of(address: usize) -> Option<usize> {
-    // SAFETY: the address is only compared, and the result goes into a structure of this function.
-    unsafe {
-        let mut found: libc::Dl_info = std::mem::zeroed();
-        (libc::dladdr(address as Pointer, &mut found) != 0).then_some(found.dli_fbase.addr())
-    }
-}
-
 /// Whether `pointer`, which may be any number, leads to a structure of the library that has `function`. An `SSL` has the
 /// address of its method among its first words, and all methods are static variables of OpenSSL.
 fn is_ssl(pointer: Pointer, function: usize) -> Result<bool, String> {
-    let (mut reader, writer) = std::io::pipe().map_err(|error| format!("cannot make a pipe: {error}"))?;
+    let (mut reader, writer) = std::io::pipe().map_err(|error| {
+        format!("cannot make a pipe to examine a TLS connection: {error}. Check the limit of open files")
+    })?;
     let mut words = [[0; size_of::<usize>()]; 4];
     let bytes = words.as_flattened_mut();
     // SAFETY: the kernel does the reading, and fails where the process would crash.
@@ -98,7 +93,7 @@ unsafe fn find_ssl_word(connection: &Connection, library: Pointer) -> Result<usi
 /// Whether the flags of a TLS connection are in their usual place. They cannot be verified, so they are trusted only if
 /// the `SSL` has not moved.
 pub fn has_known_flags() -> bool {
-    openssl().ssl_word == SSL_WORDS[0]
+    openssl().has_known_flags
 }
 
 /// Finds OpenSSL, and the `SSL` in a TLS connection.
@@ -117,8 +112,15 @@ pub unsafe fn prepare(connection: &Connection) -> Result<(), String> {
     let new_method: unsafe extern "C" fn(c_int, *const c_char) -> usize = function(library, c"BIO_meth_new")?;
     let set_write: unsafe extern "C" fn(usize, Write) -> c_int = function(library, c"BIO_meth_set_write")?;
     let set_control: unsafe extern "C" fn(usize, Control) -> c_int = function(library, c"BIO_meth_set_ctrl")?;
+    let ssl_word = find_ssl_word(connection, library)?;
+    let find_flags = || match ssl_word == SSL_WORDS[0] {
+        true => Ok(()),
+        false => Err("its connections differ from those that the module knows".into()),
+    };
+    let loss = "a TLS client whose replies are held may keep the server busy";
     let found = OpenSsl {
-        ssl_word: find_ssl_word(connection, library)?,
+        ssl_word,
+        has_known_flags: probes::probe("tls_flags", loss, find_flags).is_some(),
         get_wbio: function(library, c"SSL_get_wbio")?,
         set_wbio: function(library, c"SSL_set0_wbio")?,
         new: function(library, c"BIO_new")?,
@@ -134,12 +136,6 @@ pub unsafe fn prepare(connection: &Connection) -> Result<(), String> {
         return Err("OpenSSL has refused the module's BIO".into());
     }
     OPENSSL.get_or_init(|| found);
-    if !has_known_flags() {
-        probes::degrade(
-            "tls_flags",
-            "a TLS client whose replies are held may keep the server busy: its connections differ from those that the module knows",
-        );
-    }
     Ok(())
 }
 

@@ -1,11 +1,11 @@
 //! The module's work in forked children of the server, mainly in those that write a snapshot or a user's dump.
 
-use crate::redis::sys::probes;
 use crate::redis::sys::process::open_files;
 use redisraft_storage::limits::DISK_CHUNK_BYTES;
 use redisraft_storage::log::LOCK_NAME;
 use std::fs::File;
 use std::os::fd::AsRawFd;
+use std::os::fd::IntoRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
@@ -18,19 +18,17 @@ const TIMEOUT_PERIODS: u32 = 1000;
 
 /// Makes every forked child release its inherited connections and the log's lock. This covers children that write a
 /// dump or an AOF, and those of other modules.
-pub fn install() {
+pub fn install() -> Result<(), String> {
     PROCESS.store(std::process::id(), Ordering::Relaxed);
-    // SAFETY: opens a file, and names a function of this module, which is never unloaded.
-    unsafe {
-        let null = libc::open(c"/dev/null".as_ptr(), libc::O_RDWR | libc::O_CLOEXEC);
-        NULL.store(null, Ordering::Relaxed);
-        if null < 0 || libc::pthread_atfork(None, None, Some(let_go)) != 0 {
-            probes::degrade(
-                "children",
-                "children of this server will hold its connections and the lock of its log as long as they live",
-            );
-        }
-    }
+    let null = File::options().read(true).write(true).open("/dev/null");
+    NULL.store(
+        null.map_err(|error| format!("cannot open /dev/null: {error}"))?.into_raw_fd(),
+        Ordering::Relaxed,
+    );
+    // SAFETY: names a function of this module, which is never unloaded.
+    let result = unsafe { libc::pthread_atfork(None, None, Some(let_go)) };
+    assert_eq!(result, 0, "this fails only for lack of memory");
+    Ok(())
 }
 
 /// `/dev/null`, opened in advance because the child may have no free descriptor.

@@ -54,12 +54,11 @@ static FORMER_OUT_OF_MEMORY: OnceLock<OutOfMemory> = OnceLock::new();
 /// Installs a handler in front of the server's own. Call this again whenever the server sets or removes its handlers.
 pub fn install() {
     PROCESS.store(std::process::id(), Ordering::SeqCst);
-    if handle_lack_of_memory().is_err() {
-        probes::degrade(
-            "out_of_memory",
-            "this server hides the handler of its allocator: a forwarded command that exhausts the memory may end two nodes",
-        );
-    }
+    probes::probe(
+        "out_of_memory",
+        "a forwarded command that exhausts the memory may end two nodes",
+        handle_lack_of_memory,
+    );
     for (signal, former) in SIGNALS.into_iter().zip(&FORMER) {
         // SAFETY: the calls read and write plain local structures, which are valid when zeroed. The handler is
         // async-signal-safe.
@@ -70,14 +69,20 @@ pub fn install() {
                 continue;
             }
             let is_handled = action.sa_sigaction != libc::SIG_DFL && action.sa_sigaction != libc::SIG_IGN;
-            if is_handled && !symbols::is_of_server(action.sa_sigaction) {
-                // The other handler may recover from the signal, and then the node must keep running.
-                probes::degrade(
-                    "crashes",
-                    format!(
-                        "another module handles signal {signal}: should the server crash by it, this node lives on until the server has ended. Load redis-raft before that module"
-                    ),
-                );
+            // Another module's handler may recover from the signal, and then the node must keep running.
+            let find = || match is_handled && !symbols::is_of_server(action.sa_sigaction) {
+                true => {
+                    Err(format!("another module handles signal {signal}. Load redis-raft before that module"))
+                }
+                false => Ok(()),
+            };
+            if probes::probe(
+                "crashes",
+                "if the server crashes, this node lives on until the server has ended",
+                find,
+            )
+            .is_none()
+            {
                 continue;
             }
             former.handler.store(action.sa_sigaction, Ordering::SeqCst);

@@ -6,7 +6,6 @@
 //! With a handler of `pthread_atfork`, the announced pause covers only the fork itself, however late a follower's
 //! server reaches the command that forks.
 
-use crate::redis::sys::probes;
 use nix::errno::Errno;
 use redisraft_model::bridge::{Bridge, ToNode};
 use redisraft_model::time::clock;
@@ -28,12 +27,8 @@ thread_local! {
 pub fn install(bridge: Arc<Bridge>) {
     SERVER.get_or_init(|| (std::process::id(), bridge));
     // SAFETY: names functions of this module, which is never unloaded.
-    if unsafe { libc::pthread_atfork(Some(before), Some(after), None) } != 0 {
-        probes::degrade(
-            "forks",
-            "forks of this server will not be announced: one that outlasts raft.election-timeout causes an election",
-        );
-    }
+    let result = unsafe { libc::pthread_atfork(Some(before), Some(after), None) };
+    assert_eq!(result, 0, "this fails only for lack of memory");
 }
 
 /// A child that forks has no raft thread.

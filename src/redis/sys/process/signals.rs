@@ -39,8 +39,10 @@ pub fn install(wake_fd: BorrowedFd<'static>) {
         let handled = action.sa_sigaction != libc::SIG_DFL && action.sa_sigaction != libc::SIG_IGN;
         (read == 0 && handled).then_some(action)
     };
-    let (Some(terminate), Some(interrupt)) = (own(libc::SIGTERM), own(libc::SIGINT)) else {
-        probes::degrade("signals", "the server handles no signals: a SIGTERM will not hand leadership over");
+    let find = || own(libc::SIGTERM).zip(own(libc::SIGINT)).ok_or("the server handles no signals".into());
+    let Some((terminate, interrupt)) =
+        probes::probe("signals", "a SIGTERM will not hand leadership over", find)
+    else {
         return;
     };
     let installed = Installed { process: std::process::id(), wake_fd, terminate, interrupt };

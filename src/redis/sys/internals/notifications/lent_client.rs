@@ -17,42 +17,45 @@ const CLIENT_WORD: usize = 2;
 /// A client is longer. Its database lies within these words.
 const CLIENT_WORDS: usize = 40;
 
-struct Found {
-    /// The word of a client that points to its database.
-    database_word: usize,
-    /// The server's own `MOVE` and `COPY`, unless `rename-command` has removed them.
-    commands: [Option<Procedure>; 2],
-}
+/// The word of a client that points to its database.
+static DATABASE_WORD: OnceLock<usize> = OnceLock::new();
+/// The server's own `MOVE` and `COPY`, unless `rename-command` has removed them.
+static COMMANDS: OnceLock<[Option<Procedure>; 2]> = OnceLock::new();
 
-static FOUND: OnceLock<Found> = OnceLock::new();
-
-/// To be called before a subscription. It does nothing on another server, or with one database.
-pub(super) fn prepare(lasting: &Ctx) -> Result<(), String> {
-    lock::assert_held();
-    if FOUND.get().is_some() || symbol(c"commitDeferredReplyBuffer").is_err() || !lasting.has_database(1) {
+/// To be called at load. It does nothing on another server, or with one database.
+pub(super) fn find(ctx: &Ctx) -> Result<(), String> {
+    if symbol(c"commitDeferredReplyBuffer").is_err() || !ctx.has_database(1) {
         return Ok(());
     }
-    // SAFETY: the client of the lasting context is never freed.
+    // SAFETY: the client of a context lives as long as the context.
     let words = |database| {
-        lasting.in_database(database, || unsafe { client_of(lasting).cast::<[usize; CLIENT_WORDS]>().read() })
+        ctx.in_database(database, || unsafe { client_of(ctx).cast::<[usize; CLIENT_WORDS]>().read() })
     };
     let (first, second) = (words(0), words(1));
-    let [database_word] = (0..CLIENT_WORDS).filter(|at| first[*at] != second[*at]).collect::<Vec<_>>()[..]
-    else {
-        return Err("cannot find the database of a client in this server's memory".into());
+    let [word] = (0..CLIENT_WORDS).filter(|at| first[*at] != second[*at]).collect::<Vec<_>>()[..] else {
+        return Err("cannot find the database of a client in this server's memory: use a server that docs/compatibility.md lists".into());
     };
+    DATABASE_WORD.get_or_init(|| word);
+    Ok(())
+}
+
+/// To be called before a subscription.
+pub(super) fn wrap_commands() {
+    lock::assert_held();
+    if DATABASE_WORD.get().is_none() || COMMANDS.get().is_some() {
+        return;
+    }
     let commands = [c"move", c"copy"].map(Command::find);
-    FOUND.get_or_init(|| Found { database_word, commands: commands.map(|it| it.map(Command::procedure)) });
+    COMMANDS.get_or_init(|| commands.map(|it| it.map(Command::procedure)));
     for (command, wrapper) in commands.into_iter().zip([keeping_database::<0>, keeping_database::<1>]) {
         // SAFETY: the wrapper runs the command's own function.
         command.into_iter().for_each(|command| unsafe { command.replace(wrapper) });
     }
-    Ok(())
 }
 
 /// The database of the event for which a callback has received `ctx`.
 pub(super) fn database_of_event(ctx: &Ctx, lasting: &Ctx) -> i32 {
-    let Some(Found { database_word, .. }) = FOUND.get() else { return ctx.selected_database() };
+    let Some(database_word) = DATABASE_WORD.get() else { return ctx.selected_database() };
     // SAFETY: both clients are alive, and the lasting one gets its own database back.
     unsafe {
         let (lent, own) = (client_of(ctx).add(*database_word), client_of(lasting).add(*database_word));
@@ -70,9 +73,10 @@ unsafe fn client_of(ctx: &Ctx) -> *mut usize {
 }
 
 /// # Safety
-/// The server calls this in place of the command at position `COMMAND` of [`Found::commands`].
+/// The server calls this in place of the command at position `COMMAND` of [`COMMANDS`].
 unsafe extern "C" fn keeping_database<const COMMAND: usize>(client: *mut usize) {
-    let Found { database_word, commands } = FOUND.get().expect("set before the commands are wrapped");
+    let (database_word, commands) =
+        DATABASE_WORD.get().zip(COMMANDS.get()).expect("set before the commands are wrapped");
     let selected = client.add(*database_word).read();
     commands[COMMAND].expect("the server has the command")(client);
     client.add(*database_word).write(selected);

@@ -10,7 +10,6 @@ mod lent_client;
 use super::symbol;
 use crate::redis::sys::api::{Ctx, Locked, OK, OwnedStr, Str, api};
 use crate::redis::sys::callbacks::filter;
-use crate::redis::sys::probes;
 use redis_module::raw::{self, RedisModuleCtx, RedisModuleString};
 use redisraft_model::records::implicit_deletions;
 use redisraft_model::records::notifications::Classes;
@@ -82,7 +81,7 @@ pub fn find(ctx: &Ctx) -> Result<(), String> {
         observer: OnceCell::new(),
         observed: Cell::new(0),
     });
-    Ok(())
+    lent_client::find(ctx)
 }
 
 pub(super) fn numbers_of_server() -> Result<Vec<*mut c_int>, String> {
@@ -116,10 +115,9 @@ pub fn classes() -> Classes {
 
 /// Until [`end_recording`], `recorder` sees each event that is not hidden, whatever `notify-keyspace-events` says.
 /// `recorder` must not call the server. Each write pays for a callback until the process ends.
-pub fn begin_recording(recorder: impl Fn(Classes, &Notification) + 'static) -> Result<(), String> {
-    screen().subscribe()?;
+pub fn begin_recording(recorder: impl Fn(Classes, &Notification) + 'static) {
+    screen().subscribe();
     screen().recorder.replace(Some(Box::new(recorder)));
-    Ok(())
 }
 
 pub fn end_recording() {
@@ -131,12 +129,7 @@ pub fn end_recording() {
 pub fn hide(is_hidden: impl Fn(&Ctx, &Notification) -> bool + 'static) {
     let (ctx, mut rules) = (Ctx::lasting(), screen().rules.borrow_mut());
     if rules.is_empty() {
-        if let Err(error) = screen().subscribe() {
-            return probes::degrade(
-                "hidden_events",
-                format!("the keys of moves and restores are announced like all others: {error}"),
-            );
-        }
+        screen().subscribe();
         filter::register(ctx, true, |_| screen().restore()).expect("a server takes any number of filters");
     }
     rules.push(Box::new(is_hidden));
@@ -156,12 +149,7 @@ pub fn observe(classes: &str, observer: impl Fn(&Notification) + 'static) {
         return;
     }
     screen.observed.set(screen.observed.get() | further);
-    if let Err(error) = lent_client::prepare(ctx) {
-        return probes::degrade(
-            "expiry_events",
-            format!("the other nodes announce expired and evicted keys as deleted ones: {error}"),
-        );
-    }
+    lent_client::wrap_commands();
     screen.observer.get_or_init(|| Box::new(observer));
     // SAFETY: the callback is a function of this module, which is never unloaded.
     let result =
@@ -228,9 +216,9 @@ impl Screen {
         self.configured.get().filter(|_| flags() & ALTERED != 0).unwrap_or_else(flags)
     }
 
-    fn subscribe(&self) -> Result<(), String> {
+    fn subscribe(&self) {
         let ctx = Ctx::lasting();
-        lent_client::prepare(ctx)?;
+        lent_client::wrap_commands();
         if !self.is_subscribed.replace(true) {
             // SAFETY: the callback is a function of this module, which is never unloaded.
             let result = unsafe {
@@ -238,7 +226,6 @@ impl Screen {
             };
             assert_eq!(result, OK, "a subscription cannot fail");
         }
-        Ok(())
     }
 
     /// Each rule sees the event, as it may keep a record.
