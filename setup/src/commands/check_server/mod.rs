@@ -25,12 +25,15 @@ struct Lab {
     /// The first one leads, until the scans hand over.
     nodes: Vec<Server>,
     gateway: Server,
+    /// A server that also offers TLS. `None` if the program was built without TLS.
+    with_tls: Option<Result<Server>>,
 }
 
 type Check = fn(&Lab) -> io::Result<String>;
 
-const CHECKS: [(&str, Check); 6] = [
+const CHECKS: [(&str, Check); 7] = [
     ("internals", Lab::internals),
+    ("TLS", Lab::tls),
     ("commands", Lab::commands),
     ("dumps", Lab::dumps),
     ("caches", Lab::caches),
@@ -90,7 +93,9 @@ impl Lab {
         let mut gateway =
             Server::start(programs, &arguments.server_arguments, Some(&["gateway=yes", &seeds]))?;
         gateway.wait_for("serving as a gateway", |gateway| gateway.ask(&["RAFT.HEALTH"]).is_ok())?;
-        Ok(Lab { plain, nodes, gateway })
+        let has_tls = plain.ask(&["CONFIG", "SET", "tls-port", "0"]).is_ok();
+        let with_tls = has_tls.then(|| Server::start_with_tls(programs, &arguments.server_arguments));
+        Ok(Lab { plain, nodes, gateway, with_tls })
     }
 
     /// A field of the first node's `INFO`. An earlier module may lack it.
@@ -104,15 +109,20 @@ impl Lab {
     }
 
     fn internals(&self) -> io::Result<String> {
-        for server in self.nodes.iter().chain([&self.gateway]) {
-            let info = server.ask(&["INFO", "raft"]).map_err(io::Error::other)?;
-            if let Some(names) = info_field(&info, "raft_server_degraded").filter(|names| !names.is_empty()) {
-                return Err(io::Error::other(format!(
-                    "the module does without these features here: {names}"
-                )));
-            }
-        }
+        self.nodes.iter().chain([&self.gateway]).try_for_each(has_all_features)?;
         Ok("the module does without no feature".into())
+    }
+
+    /// The module's self-test tries each type of connection that its server offers.
+    fn tls(&self) -> io::Result<String> {
+        let Some(server) = &self.with_tls else { return Ok("this server was built without it".into()) };
+        let server = server.as_ref().map_err(|error| io::Error::other(error.clone()))?;
+        let outcome = server.self_test().unwrap_or_default();
+        if !outcome.starts_with("passed") {
+            return Err(io::Error::other(format!("the self-test has {outcome}")));
+        }
+        has_all_features(server)?;
+        Ok("the module can hold the replies to a TLS client".into())
     }
 
     fn commands(&self) -> io::Result<String> {
@@ -168,5 +178,13 @@ impl Lab {
         };
         features::scans("the gateway", self.gateway.stream()?, hand_over)?;
         Ok("they are complete, also across a change of leader".into())
+    }
+}
+
+fn has_all_features(server: &Server) -> io::Result<()> {
+    let info = server.ask(&["INFO", "raft"]).map_err(io::Error::other)?;
+    match info_field(&info, "raft_server_degraded").filter(|names| !names.is_empty()) {
+        Some(names) => Err(io::Error::other(format!("the module does without these features here: {names}"))),
+        None => Ok(()),
     }
 }

@@ -6,10 +6,12 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
+use redisraft_resp::info_field;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::Result;
 use crate::address::Address;
+use crate::certificates::Identity;
 use crate::connection::Connection;
 use crate::machine::programs::Programs;
 
@@ -47,6 +49,26 @@ impl Server {
         let mut server = Server { process, port, directory };
         server.wait_for("an answer", |server| server.connect().is_ok())?;
         Ok(server)
+    }
+
+    /// Starts a server with the module and a `tls-port`, and waits for the end of its self-test.
+    pub fn start_with_tls(programs: &Programs, own: &[OsString]) -> Result<Server> {
+        let failed = |error| format!("cannot write a temporary certificate: {error}");
+        let file = NamedTempFile::new().map_err(failed)?;
+        fs::write(&file, Identity::self_signed()?.pem).map_err(failed)?;
+        let mut arguments = own.to_vec();
+        arguments.extend(["--tls-port".into(), free_port()?.to_string().into()]);
+        for setting in ["--tls-cert-file", "--tls-key-file", "--tls-ca-cert-file"] {
+            arguments.extend([setting.into(), file.path().into()]);
+        }
+        let mut server = Server::start(programs, &arguments, Some(&[]))?;
+        let has_ended = |server: &Server| server.self_test().is_some_and(|it| !it.starts_with("running"));
+        server.wait_for("the end of the self-test", has_ended)?;
+        Ok(server)
+    }
+
+    pub fn self_test(&self) -> Option<String> {
+        info_field(&self.ask(&["INFO", "raft"]).ok()?, "raft_self_test").map(str::to_owned)
     }
 
     pub fn address(&self) -> String {
