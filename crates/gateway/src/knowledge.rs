@@ -38,6 +38,8 @@ pub struct Effects {
 pub enum Foreign {
     Name(String),
     History,
+    /// The member knows of a member whose release is too old.
+    Release,
 }
 
 #[derive(Default)]
@@ -53,7 +55,7 @@ pub struct Knowledge {
     leader_changes: u64,
     failed: Vec<NodeId>,
     server: Option<ServerDescription>,
-    /// The last answer was without [`Outline::tells_writes`].
+    /// The last answer had [`Outline::has_older_member`].
     hears_no_writes: bool,
     /// The entries so far end within a turn of the leader, whose notifications come with its last entry.
     is_split: bool,
@@ -103,6 +105,7 @@ impl Knowledge {
     /// `raft.cluster-name`.
     pub fn check(&self, outline: &Outline, name: &str) -> Result<(), Foreign> {
         match &self.cluster {
+            _ if outline.has_older_member => Err(Foreign::Release),
             None => check_cluster_name(name, &outline.cluster_name).map_err(Foreign::Name),
             Some((id, history, _)) if (id, *history) == (&outline.cluster_id, outline.history) => Ok(()),
             Some(_) => Err(Foreign::History),
@@ -153,7 +156,7 @@ impl Knowledge {
         if response.next > 0 && std::mem::take(&mut self.is_skipping) {
             response.logged.insert(0, Logged::Gap);
         }
-        self.hears_no_writes = !response.outline.tells_writes;
+        self.hears_no_writes = response.outline.has_older_member;
         // A6, A7, A8: if the clients now want more than was asked for, `next` stays unchanged. The same entries are
         // then asked for again, with their messages, keys and notifications.
         if asked.listens >= listens && asked.interest.covers(self.served(interest)) || self.next == 0 {

@@ -535,9 +535,7 @@ impl Machine {
         let outcome = result.map_err(Problem::Lost).and_then(|Answer { mut response, .. }| {
             self.knowledge.check(&response.outline, "").map_err(Problem::Foreign)?;
             self.effects.extend(self.knowledge.take_users(&mut response).map(Effect::TellMain));
-            if let Some(barrier) =
-                call.barrier.filter(|_| response.is_confirmed && response.outline.tells_writes)
-            {
+            if let Some(barrier) = call.barrier.filter(|_| response.is_confirmed) {
                 self.caches.on_index(barrier, response.next);
             }
             if !response.is_confirmed && self.knowledge.is_sound(&response.outline) {

@@ -2,6 +2,7 @@
 
 use crate::knowledge::Foreign;
 use redisraft_model::settings::Settings;
+use redisraft_net::TOO_OLD;
 use redisraft_net::client::{CallError, Cause, ErrorCode};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,10 +44,7 @@ impl Problem {
             Problem::NoContact(error) | Problem::Lost(error) => match error.code() {
                 Some(ErrorCode::WrongPort) => format!("{error}. In raft.seeds, name a member's port for clients"),
                 Some(ErrorCode::UnknownCommand) => {
-                    "it runs a release before 0.4, or a server without the module: upgrade it, or correct the host and \
-                     port in raft.seeds"
-                        .into()
-                }
+                    format!("it runs a server without the module: correct the host and port in raft.seeds. Or {TOO_OLD}")}
                 Some(ErrorCode::NoAuth | ErrorCode::NoPerm) => {
                     let error = error.reason().trim_end_matches('.');
                     format!("{error}. Check raft.cluster-user, which needs +raft.tap, and raft.cluster-password")
@@ -58,7 +56,8 @@ impl Problem {
                 "it belongs to another cluster than before, or to a restored one: restart this gateway if that is meant"
                     .into()
             }
-            Problem::NoLeader => "it has no leader, and RAFT.STATUS there says why".into(),
+            Problem::Foreign(Foreign::Release) => format!("its cluster has a member that is too old: {TOO_OLD}"),
+Problem::NoLeader => "it has no leader, and RAFT.STATUS there says why".into(),
             Problem::Lags => "it does not keep up with its leader, and RAFT.STATUS there says why".into(),
             Problem::Unconfirmed(wait_us) => format!(
                 "its leader has not confirmed this gateway's login within {} ms: see RAFT.STATUS there, or raise \

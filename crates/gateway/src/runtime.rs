@@ -7,6 +7,7 @@ use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::FromServer;
 use redisraft_model::tap::{self, Interest, Listens, SetClasses};
 use redisraft_model::time::clock;
+use redisraft_net::TOO_OLD;
 use redisraft_net::client::{CallError, Client, Connection, Transport};
 use redisraft_net::{Forwarded, last_addresses};
 use redisraft_resp::Reply;
@@ -200,8 +201,12 @@ impl Gateway {
         connection.take_if(|connection| call.line == Line::Logins && connection.is_closed());
         let connection = match connection {
             Some(connection) => connection,
-            None => connection
-                .insert(self.client(timeout)?.resolve_and_log_in(&call.address, last_addresses::resolve)?),
+            None => {
+                let mut opened =
+                    self.client(timeout)?.resolve_and_log_in(&call.address, last_addresses::resolve)?;
+                check_release(&mut opened, timeout)?;
+                connection.insert(opened)
+            }
         };
         let of_question = || call.question.encode().map(String::into_bytes).into();
         let arguments = call.set_classes.as_ref().map_or_else(of_question, SetClasses::encode);
@@ -228,5 +233,15 @@ impl Gateway {
         while self.bridge.answered() < number {
             std::thread::sleep(MAIN_THREAD_POLL);
         }
+    }
+}
+
+/// A member of release 0.5 answers `RAFT.TAP` as one of 0.6.0 does, but does not know `RAFT.FORWARD ENDORSE`. Newer
+/// members refuse that command on this connection with another error.
+fn check_release(connection: &mut Connection, timeout: Duration) -> Result<(), CallError> {
+    connection.send(&["RAFT.FORWARD", "ENDORSE"], timeout)?;
+    match connection.receive(timeout, timeout, &|| true)? {
+        Reply::Error(error) if error.starts_with("ERR wrong number") => Err(CallError::permanent(TOO_OLD)),
+        _ => Ok(()),
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the state machine, with this file as the members and the clock.
 
 use crate::caches::{MAX_BARRIER_US, MAX_STALE_US};
+use crate::knowledge::{Foreign, Knowledge};
 use crate::machine::{LOGINS_IDLE_US, WINDOW_BYTES};
 use crate::probe::PERIOD_US;
 use crate::*;
@@ -40,7 +41,7 @@ fn response(term: u64) -> TapResponse {
         id: 2,
         is_fit: true,
         takes_commands: true,
-        tells_writes: true,
+        has_older_member: false,
         leader: Some(Leader { term, id: 1, address: "n:1".into(), gives_receipts: true }),
         members: (1..=3).map(member).collect(),
         ..Outline::default()
@@ -426,17 +427,16 @@ fn late_answer_proves_nothing_about_the_time_since_its_question() {
 }
 
 #[test]
-fn gap_or_member_of_release_0_4_invalidates_all_keys() {
+fn a_gap_invalidates_all_keys() {
     let mut gateway = Driven::interested(KEYS);
     gateway.answer(Line::Tap, TapResponse { heard: vec![Heard::Gap], ..response(1) });
     assert_eq!(gateway.take_told(), [ToMain::Heard(vec![Heard::Gap, Heard::AllKeys])]);
-    let mut old = TapResponse { next: 5, ..response(1) };
-    old.outline.tells_writes = false;
-    gateway.answer(Line::Tap, old);
-    assert!(gateway.take_told() == [all_keys()] && gateway.status.hears_no_writes);
-    assert_eq!(gateway.calls[&Line::Tap].question.interest, Interest::default());
-    gateway.answer(Line::Tap, TapResponse { next: 9, ..response(1) });
-    assert_eq!((gateway.calls[&Line::Tap].question.next, gateway.status.hears_no_writes), (5, false));
+}
+
+#[test]
+fn a_member_of_a_cluster_with_an_older_release_is_refused() {
+    let outline = Outline { has_older_member: true, ..response(1).outline };
+    assert_eq!(Knowledge::default().check(&outline, ""), Err(Foreign::Release));
 }
 
 #[test]

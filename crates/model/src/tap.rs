@@ -206,8 +206,8 @@ pub struct Outline {
     pub is_fit: bool,
     /// It has `raft.follower-proxy yes`.
     pub takes_commands: bool,
-    /// The member serves an [`Interest`], and knows of no member of release 0.4.
-    pub tells_writes: bool,
+    /// The answer lacks the line `WRITES`, so it comes from beside a release that reports no writes. A gateway refuses it.
+    pub has_older_member: bool,
     /// `None` unless it hears one that serves clients.
     pub leader: Option<Leader>,
     pub members: Vec<Member>,
@@ -322,7 +322,7 @@ impl TapResponse {
             [id, history.into(), is_fit.into(), takes_commands.into(), self.is_confirmed.into(), self.next];
         line(&mut out, "TAPPED", &numbers, &[outline.cluster_id.as_bytes(), outline.cluster_name.as_bytes()]);
         for (name, _) in
-            [("WRITES", outline.tells_writes), ("CURRENT", self.is_current)].iter().filter(|it| it.1)
+            [("WRITES", !outline.has_older_member), ("CURRENT", self.is_current)].iter().filter(|it| it.1)
         {
             line(&mut out, name, &[], &[]);
         }
@@ -386,8 +386,9 @@ impl TapResponse {
                     (outline.is_fit, outline.takes_commands) = (flag(3)?, flag(4)?);
                     (response.is_confirmed, response.next) = (flag(5)?, line.number(6)?);
                     (outline.cluster_id, outline.cluster_name) = (text(7)?, text(8)?);
+                    outline.has_older_member = true;
                 }
-                b"WRITES" => outline.tells_writes = true,
+                b"WRITES" => outline.has_older_member = false,
                 b"CURRENT" => response.is_current = true,
                 b"LEADER" => {
                     let (term, id) = (line.number(1)?, line.number(2)?);

@@ -1,6 +1,6 @@
 //! Accepted connections on the peer port: probes, and peers that send frames.
 
-use crate::dialogue::{DUPLICATE_ID, Dialogue, Fate, HandshakeStage};
+use crate::dialogue::{Dialogue, Fate, HandshakeStage};
 use crate::handshake::{Caller, Incarnation, PeerIdentity};
 use crate::limits::{
     ACCEPT_BUDGET, MAX_CALLERS_PER_ID, MAX_UNAUTHENTICATED_LINKS, MAX_UNAUTHENTICATED_PER_TURN,
@@ -116,10 +116,16 @@ impl Acceptor {
     }
 
     /// Tells `caller` why nobody listens to it, and ends its link.
-    pub fn turn_away(&mut self, caller: Caller, reason: &str, reactor: &mut Reactor, now: Instant) {
+    pub fn turn_away(
+        &mut self,
+        caller: Caller,
+        refusal: (Rejection, &str),
+        reactor: &mut Reactor,
+        now: Instant,
+    ) {
         let token = self.peers.get_mut(&caller).and_then(|heard| heard.link.take());
         if let Some(link) = token.and_then(|token| self.links.remove(&token)) {
-            self.refuse(link, (Rejection::DuplicateId, &format!("{DUPLICATE_ID}{reason}")), reactor, now);
+            self.refuse(link, refusal, reactor, now);
         }
     }
 
@@ -332,6 +338,7 @@ impl Link {
     fn work(&mut self, identity: Option<&PeerIdentity>, reactor: &mut Reactor) -> Fate {
         if self.dialogue.up().is_none() {
             self.dialogue.binding = self.socket.binding();
+            self.dialogue.too_old.clone_from(&reactor.too_old);
         }
         let Socket { input, output, .. } = &mut self.socket;
         self.dialogue.work(input, output, identity, &mut reactor.events)

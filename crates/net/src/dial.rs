@@ -161,6 +161,10 @@ impl Dialler {
         self.each_peer(reactor, now, Peer::flush);
     }
 
+    pub fn refuse_release(&mut self, id: u64, reactor: &mut Reactor, now: Instant) {
+        self.with_peer(id, reactor, now, Peer::refuse_release);
+    }
+
     /// The protocol version spoken with `id`, or 0 if its link was never up.
     pub fn version(&self, id: u64) -> u32 {
         self.peers.get(&id).map_or(0, |peer| peer.stats.version)

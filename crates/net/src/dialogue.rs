@@ -2,8 +2,8 @@
 
 use crate::frame::FrameParser;
 use crate::handshake::{
-    self, Caller, FIRST_VERSION, INCARNATIONS_VERSION, Incarnation, NO_INCARNATION, PROTOCOL_VERSION,
-    PeerIdentity, Side, Transcript,
+    self, Caller, FIRST_VERSION, INCARNATIONS_VERSION, Incarnation, NO_INCARNATION, OLDEST_VERSION,
+    PROTOCOL_VERSION, PeerIdentity, Side, TOO_OLD, Transcript,
 };
 use crate::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use crate::send_queue::SendQueue;
@@ -33,6 +33,8 @@ pub(super) struct Dialogue {
     pub binding: Option<Binding>,
     /// Whether a connection without TLS may only `PING`.
     pub tls_only: bool,
+    /// See [`Links::refuse_release`](crate::Links::refuse_release).
+    pub too_old: Vec<Caller>,
     /// The protocol version: the first one, until the other side names a higher one.
     version: u32,
     own_incarnation: Incarnation,
@@ -78,6 +80,7 @@ impl Dialogue {
             stage,
             binding: None,
             tls_only: false,
+            too_old: Vec::new(),
             version,
             own_incarnation,
             greetings,
@@ -190,7 +193,7 @@ impl Dialogue {
                 hello(args, identity, (self.version, self.own_incarnation, self.binding), *deadline)
             }
             (HandshakeStage::AwaitProof { transcript, .. }, Some(identity)) if name == handshake::AUTH => {
-                proof(args, identity, transcript)
+                proof(args, identity, transcript, &self.too_old)
             }
             _ => Err((Rejection::Protocol, "unknown command: this is the peer port, which answers PING")),
         };
@@ -239,6 +242,9 @@ fn hello(
     if (id == identity.node_id && version < INCARNATIONS_VERSION) || id == 0 {
         return Err((Rejection::WrongId, WRONG_ID));
     }
+    if version < OLDEST_VERSION {
+        return Err((Rejection::WrongVersion, TOO_OLD));
+    }
     let Ok(acceptor_nonce) = handshake::fresh_nonce() else {
         return Err((Rejection::Authentication, "no random numbers for the handshake"));
     };
@@ -260,7 +266,7 @@ fn hello(
 }
 
 /// `AUTH-RAFT <proof> [<incarnation>]`.
-fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript) -> Greeted {
+fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript, too_old: &[Caller]) -> Greeted {
     let [proof, rest @ ..] = args else { return Err((Rejection::Protocol, "wrong number of arguments")) };
     let Some(incarnation) = handshake::incarnation_in(transcript.version, rest) else {
         return Err((Rejection::Protocol, "wrong number of arguments, or an invalid incarnation"));
@@ -269,8 +275,9 @@ fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript) -> Gr
     if !transcript.verify(identity, Side::Dial, proof) {
         return Err((Rejection::Authentication, "authentication failed: not the cluster's secret"));
     }
-    Ok((
-        HandshakeStage::Up { caller: Caller { id: transcript.dialler_id, incarnation } },
-        b"+OK\r\n".to_vec(),
-    ))
+    let caller = Caller { id: transcript.dialler_id, incarnation };
+    if too_old.contains(&caller) {
+        return Err((Rejection::WrongVersion, TOO_OLD));
+    }
+    Ok((HandshakeStage::Up { caller }, b"+OK\r\n".to_vec()))
 }

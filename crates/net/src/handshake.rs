@@ -39,6 +39,10 @@ use std::io;
 ///   They also compare the values of other modules, and rotate the secret.
 /// * 4 and 5: the kinds of frames that `redisraft_node::frames::kinds` lists for each.
 pub const PROTOCOL_VERSION: u32 = 5;
+/// The version of the last release, which is the lowest that this node speaks.
+pub const OLDEST_VERSION: u32 = 4;
+/// The refusal of an older node or gateway. Either side may show it, so it names neither.
+pub const TOO_OLD: &str = "a release before 0.6.0 cannot work beside a release after 0.6.0: upgrade through 0.6.0, or with all nodes stopped";
 /// The first version whose handshake names incarnations.
 pub const INCARNATIONS_VERSION: u32 = 3;
 /// The version that every node speaks, and the form of the hello.

@@ -1,12 +1,14 @@
 //! [`Links`], through which the raft thread uses all its sockets.
 
+use crate::Rejection;
 use crate::accept::Acceptor;
 use crate::capture::Capture;
 use crate::dial::Dialler;
+use crate::dialogue::DUPLICATE_ID;
 use crate::dialogue::NO_CLUSTER;
 use crate::feed::Feed;
 use crate::forwarding::{Forward, Forwarder};
-use crate::handshake::{Caller, FIRST_VERSION, Incarnation, NO_INCARNATION};
+use crate::handshake::{Caller, Incarnation, NO_INCARNATION, OLDEST_VERSION, TOO_OLD};
 use crate::listener::Listener;
 use crate::port_holder::has_listener;
 use crate::reactor::{Class, Reactor, Readiness};
@@ -254,9 +256,9 @@ impl Links {
         self.capture.flush(&mut self.reactor);
     }
 
-    /// The protocol version spoken with this peer, or the first version if its link was never up.
+    /// The protocol version spoken with this peer, or the oldest version if its link was never up.
     pub fn peer_version(&self, id: u64) -> u32 {
-        self.dialler.version(id).max(FIRST_VERSION)
+        self.dialler.version(id).max(OLDEST_VERSION)
     }
 
     /// The incarnation of this process.
@@ -279,7 +281,17 @@ impl Links {
 
     /// Ends the link from `caller`, whose links report `Event::TurnedAway` with `reason`, which is one line.
     pub fn turn_away(&mut self, caller: Caller, reason: &str) {
-        self.acceptor.turn_away(caller, reason, &mut self.reactor, self.now);
+        let refusal = (Rejection::DuplicateId, &*format!("{DUPLICATE_ID}{reason}"));
+        self.acceptor.turn_away(caller, refusal, &mut self.reactor, self.now);
+    }
+
+    /// Ends both links with `caller`, and refuses them from now on with [`TOO_OLD`]. Releases 0.4 and 0.5 speak the
+    /// protocol of 0.6.0, so the handshake alone cannot refuse them.
+    pub fn refuse_release(&mut self, caller: Caller) {
+        self.reactor.too_old.retain(|known| known.id != caller.id);
+        self.reactor.too_old.push(caller);
+        self.acceptor.turn_away(caller, (Rejection::WrongVersion, TOO_OLD), &mut self.reactor, self.now);
+        self.dialler.refuse_release(caller.id, &mut self.reactor, self.now);
     }
 
     /// The statistics of a peer, or `None` for an id that `set_peers` did not name.

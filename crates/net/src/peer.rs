@@ -2,7 +2,9 @@
 
 use crate::dial_fault::{NAME_FAILED, NAME_TIMED_OUT, UNKNOWN_SECRET};
 use crate::dialogue::{DUPLICATE_ID, NO_CLUSTER, TLS_ONLY, WRONG_ID};
-use crate::handshake::{self, FIRST_VERSION, Incarnation, Nonce, PeerIdentity, Side, Transcript};
+use crate::handshake::{
+    self, Caller, FIRST_VERSION, Incarnation, Nonce, OLDEST_VERSION, PeerIdentity, Side, TOO_OLD, Transcript,
+};
 use crate::limits::{MAX_QUICK_REDIALS, MAX_RECONNECT_INTERVAL_MS};
 use crate::reactor::{Class, Reactor, Readiness};
 use crate::resolve::{Lookup, Resolver};
@@ -396,6 +398,11 @@ impl Peer {
             match answer(&mut socket.input, &mut socket.output, step, (self.id, own, binding)) {
                 Ok(HandshakeAnswer::Incomplete) => break Ok(false),
                 Ok(HandshakeAnswer::Next(next)) => *step = next,
+                Ok(HandshakeAnswer::Welcome { incarnation, .. })
+                    if context.reactor.too_old.contains(&Caller { id: self.id, incarnation }) =>
+                {
+                    break Err(DialFailure::Rejected(format!("{address}: {TOO_OLD}")));
+                }
                 Ok(HandshakeAnswer::Welcome { version, incarnation }) => {
                     (self.stats.version, self.stats.incarnation) = (version, Some(incarnation));
                     break Ok(true);
@@ -465,6 +472,14 @@ impl Peer {
         }
         if self.reachability == Reachability::Broken {
             context.reactor.events.push(Event::PeerDown { id: self.id, refused: false });
+        }
+    }
+
+    /// Ends the link to a process whose release is too old.
+    pub fn refuse_release(&mut self, context: &mut DialContext) {
+        if self.is_up() {
+            self.drop_socket(context);
+            self.failed(DialFailure::Rejected(TOO_OLD.into()), context);
         }
     }
 
@@ -566,9 +581,14 @@ pub(super) fn answer(
             let highest =
                 text.strip_prefix("PONG ").map_or(Some(FIRST_VERSION), |version| version.parse().ok());
             let version = handshake::common_version(highest.ok_or("an invalid protocol version")?);
+            if version < OLDEST_VERSION {
+                return Err(TOO_OLD.into());
+            }
             Ok(HandshakeAnswer::Next(HandshakeStep::AwaitProof { nonce: *nonce, version }))
         }
-        (HandshakeStep::AwaitProof { nonce: dialler_nonce, version }, Reply::Array(parts)) => {
+        (HandshakeStep::AwaitProof { nonce: dialler_nonce, version }, Reply::Array(parts))
+            if *version >= OLDEST_VERSION =>
+        {
             let words = parts.iter().map(|part| if let Reply::Bulk(word) = part { Some(word) } else { None });
             let words: Vec<_> = words.collect::<Option<_>>().unwrap_or_default();
             let [nonce, proof, rest @ ..] = &words[..] else {

@@ -73,6 +73,8 @@ pub(super) struct Reactor {
     /// The encryption of new connections.
     pub encryption: Encryption,
     pub rejections: Rejections,
+    /// The processes whose release is refused, at most one for each node id.
+    pub too_old: Vec<crate::Caller>,
     /// Events found since the last turn was handed to the caller.
     pub events: Vec<Event>,
     /// Sockets with work left from this turn: the edge will not come again.
@@ -91,6 +93,7 @@ impl Reactor {
             registry,
             encryption: Encryption::None,
             rejections: Rejections::default(),
+            too_old: Vec::new(),
             events: Vec::new(),
             ready: Vec::new(),
             scratch: vec![0; SCRATCH_BYTES].into(),

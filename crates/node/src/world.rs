@@ -67,6 +67,8 @@ pub trait World {
     fn is_vacant(&self, id: NodeId) -> bool;
     /// Ends the link from `caller`. Its node is given `reason` by [`crate::Node::on_turned_away`], unless that is lost.
     fn turn_away(&mut self, caller: Caller, reason: &str);
+    /// Ends the links with `caller`, whose release is too old, and refuses new ones.
+    fn refuse_release(&mut self, caller: Caller);
     fn peer_report(&mut self, id: NodeId) -> report::PeerReport;
     fn rejected_links(&self) -> Vec<(&'static str, u64)>;
 

@@ -252,6 +252,10 @@ impl World for SimWorld {
         self.incarnations.get(&id).copied()
     }
 
+    fn refuse_release(&mut self, caller: Caller) {
+        panic!("the release of {caller:?} is refused");
+    }
+
     fn turn_away(&mut self, caller: Caller, reason: &str) {
         if self.lives() {
             self.turned_away.push((caller, reason.to_string()));

@@ -3,7 +3,7 @@
 use crate::support::*;
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_net::limits::MAX_UNAUTHENTICATED_LINKS;
-use redisraft_net::{Event, PROTOCOL_VERSION, PeerIdentity, Rejection};
+use redisraft_net::{Caller, Event, OLDEST_VERSION, PROTOCOL_VERSION, PeerIdentity, Rejection, TOO_OLD};
 use redisraft_resp::limits::MAX_FRAME_BYTES;
 use redisraft_resp::{Reply, parse_reply};
 use sha2::Sha256;
@@ -21,8 +21,13 @@ fn unhex(text: &[u8]) -> Vec<u8> {
 }
 
 /// The proof as the protocol's description says, written down a second time.
-fn proof(label: &str, dialler: u64, acceptor: u64, acceptor_nonce: &[u8]) -> String {
-    proof_in(1, label, (&NONCE, dialler), (acceptor_nonce, acceptor), &[])
+fn proof(label: &str, acceptor_nonce: &[u8], incarnations: &[u64]) -> String {
+    proof_in(PROTOCOL_VERSION, label, (&NONCE, 1), (acceptor_nonce, 2), incarnations)
+}
+
+/// The command with which process 7 of node 1 proves itself to `node`.
+fn auth(node: &Node, nonce: &[u8]) -> Vec<u8> {
+    credentials(["AUTH-RAFT", &proof("dial", nonce, &[node.links.incarnation(), 7])], 7)
 }
 
 /// The same in this version of the protocol; `dialler`, `acceptor`: nonce and id. `incarnations`: the acceptor's, then
@@ -42,18 +47,14 @@ fn proof_in(
     mac.update(acceptor.0);
     mac.update(&dialler.1.to_le_bytes());
     mac.update(&acceptor.1.to_le_bytes());
-    incarnations
-        .iter()
-        .filter(|_| version >= 3)
-        .for_each(|incarnation| mac.update(&incarnation.to_le_bytes()));
+    incarnations.iter().for_each(|incarnation| mac.update(&incarnation.to_le_bytes()));
     mac.update(identity.cluster_id.as_bytes());
     hex(&mac.finalize().into_bytes())
 }
 
-/// A command of the handshake, which since version 3 ends with its sender's incarnation.
-fn credentials(version: u32, words: [&str; 2], incarnation: u64) -> Vec<u8> {
-    let incarnation = incarnation.to_string();
-    command(&[words[0], words[1], &incarnation][..if version >= 3 { 3 } else { 2 }])
+/// A command of the handshake, which ends with its sender's incarnation.
+fn credentials(words: [&str; 2], incarnation: u64) -> Vec<u8> {
+    command(&[words[0], words[1], &incarnation.to_string()])
 }
 
 fn hello(version: &str, cluster: &str, own: &str, target: &str) -> Vec<u8> {
@@ -64,14 +65,20 @@ fn good_hello() -> Vec<u8> {
     hello("1", &"c".repeat(32), "1", "2")
 }
 
+fn name_version(raw: &mut Raw, node: &mut Node) {
+    raw.send(format!("PING {PROTOCOL_VERSION}\r\n").as_bytes());
+    raw.expect(node, &format!("+PONG {PROTOCOL_VERSION}\r\n"));
+}
+
 /// Sends the hello to `node` (id 2) and returns the acceptor's nonce after checking its proof.
 fn greeted(raw: &mut Raw, node: &mut Node) -> Vec<u8> {
+    name_version(raw, node);
     raw.send(&good_hello());
     let answer = raw.until(node, |input| matches!(parse_reply(input), Ok(Some(_))));
     let Some((Reply::Array(parts), _)) = parse_reply(&answer).unwrap() else { panic!("{answer:?}") };
-    let [Reply::Bulk(nonce), Reply::Bulk(given)] = &parts[..] else { panic!("{parts:?}") };
+    let [Reply::Bulk(nonce), Reply::Bulk(given), _] = &parts[..] else { panic!("{parts:?}") };
     let nonce = unhex(nonce);
-    assert_eq!(String::from_utf8_lossy(given), proof("accept", 1, 2, &nonce));
+    assert_eq!(String::from_utf8_lossy(given), proof("accept", &nonce, &[node.links.incarnation()]));
     nonce
 }
 
@@ -79,13 +86,13 @@ fn greeted(raw: &mut Raw, node: &mut Node) -> Vec<u8> {
 fn authenticated(node: &mut Node) -> Raw {
     let mut raw = Raw::connect(node.address());
     let nonce = greeted(&mut raw, node);
-    raw.send(&command(&["AUTH-RAFT", &proof("dial", 1, 2, &nonce)]));
+    raw.send(&auth(node, &nonce));
     raw.expect(node, "+OK\r\n");
     raw
 }
 
 #[test]
-fn a_newer_link_without_an_incarnation_replaces_the_older() {
+fn a_newer_link_of_the_same_process_replaces_the_older() {
     let mut node = Node::new(2);
     let mut older = authenticated(&mut node);
     let _newer = authenticated(&mut node);
@@ -120,7 +127,7 @@ fn wrong_hellos_get_one_line_and_are_counted() {
         (command(&["HELLO-RAFT", "7", "other", "shape"]), "-ERR wrong protocol", Rejection::WrongVersion),
         (hello("1", &"d".repeat(32), "1", "2"), "-ERR wrong cluster", Rejection::WrongCluster),
         (hello("1", &cluster, "1", "3"), "-ERR wrong target", Rejection::WrongTarget),
-        (hello("1", &cluster, "2", "2"), "-ERR wrong node id", Rejection::WrongId),
+        (good_hello(), "-ERR a release before 0.6.0", Rejection::WrongVersion),
         (hello("1", &cluster, "0", "2"), "-ERR wrong node id", Rejection::WrongId),
         (hello("1", &cluster, "x", "2"), "-ERR invalid id", Rejection::Protocol),
         (command(&["HELLO-RAFT", "1", &cluster, "1", "2", "zz"]), "-ERR invalid id", Rejection::Protocol),
@@ -151,8 +158,12 @@ fn a_wrong_proof_is_refused() {
         let mut raw = Raw::connect(node.address());
         let nonce = greeted(&mut raw, &mut node);
         // The acceptor's own proof, sent back, is none.
-        let wrong = if wrong == "accept" { proof("accept", 1, 2, &nonce) } else { wrong.to_string() };
-        raw.send(&command(&["AUTH-RAFT", &wrong]));
+        let wrong = if wrong == "accept" {
+            proof("accept", &nonce, &[node.links.incarnation()])
+        } else {
+            wrong.to_string()
+        };
+        raw.send(&credentials(["AUTH-RAFT", &wrong], 7));
         raw.send(&command(&["RAFT", "1", "h", "p"]));
         assert!(raw.last_words(&mut node).starts_with("-ERR authentication failed"));
     }
@@ -168,7 +179,7 @@ fn a_proof_serves_once() {
     let mut second = Raw::connect(node.address());
     let fresh = greeted(&mut second, &mut node);
     assert_ne!(old, fresh, "each connection has its own nonce");
-    second.send(&command(&["AUTH-RAFT", &proof("dial", 1, 2, &old)]));
+    second.send(&auth(&node, &old));
     assert!(second.last_words(&mut node).starts_with("-ERR authentication failed"));
 }
 
@@ -176,6 +187,7 @@ fn a_proof_serves_once() {
 fn a_proven_peer_sends_frames_byte_by_byte() {
     let mut node = Node::new(2);
     let mut raw = Raw::connect(node.address());
+    name_version(&mut raw, &mut node);
     for byte in good_hello() {
         raw.send(&[byte]);
         node.turn();
@@ -184,7 +196,7 @@ fn a_proven_peer_sends_frames_byte_by_byte() {
     let Some((Reply::Array(parts), _)) = parse_reply(&answer).unwrap() else { panic!("{answer:?}") };
     let Reply::Bulk(nonce) = &parts[0] else { panic!("{parts:?}") };
     // The frame right behind the proof, without waiting for the welcome.
-    let mut rest = command(&["AUTH-RAFT", &proof("dial", 1, 2, &unhex(nonce))]);
+    let mut rest = auth(&node, &unhex(nonce));
     rest.extend(command(&["RAFT", "17", "header", "pay\r\nload"]));
     for byte in rest {
         raw.send(&[byte]);
@@ -293,8 +305,10 @@ fn a_flood_of_empty_lines_ends() {
 fn the_dialler_checks_the_acceptor() {
     for (answer, words) in [
         (&b"-ERR wrong cluster\r\n"[..], "wrong cluster"),
-        (b"*2\r\n$32\r\n00000000000000000000000000000000\r\n$1\r\n0\r\n", "secret"),
-        (b"*2\r\n$1\r\n0\r\n$1\r\n0\r\n", "nonce"),
+        (b"+PONG 4\r\n*3\r\n$32\r\n00000000000000000000000000000000\r\n$1\r\n0\r\n$1\r\n7\r\n", "secret"),
+        (b"+PONG 4\r\n*3\r\n$1\r\n0\r\n$1\r\n0\r\n$1\r\n7\r\n", "nonce"),
+        (b"+PONG\r\n", TOO_OLD),
+        (b"+PONG 3\r\n", TOO_OLD),
         (b"+OK\r\n", "unexpected"),
         (b"*1\r\n:1\r\n", "unexpected"),
         (b"SSH-2.0-x\r\n", "expected one of"),
@@ -372,35 +386,31 @@ fn two_nodes_speak_the_highest_version() {
     assert_eq!(refused, [0, 0], "no try was in vain");
 }
 
-/// The dialler's highest version travels in a `PING`, which nodes of version 1 answer like any other.
+/// The dialler's highest version travels in a `PING`.
 #[test]
 fn the_lower_version_of_both_sides_is_spoken() {
     let own = &format!("+PONG {PROTOCOL_VERSION}\r\n")[..];
-    for (said, answered, spoken) in
-        [("", "+PONG\r\n", 1), ("1", own, 1), ("2", own, 2), ("99", own, PROTOCOL_VERSION)]
-    {
+    for (said, spoken) in [(OLDEST_VERSION, OLDEST_VERSION), (99, PROTOCOL_VERSION)] {
         let mut node = Node::new(2);
         let mut raw = Raw::connect(node.address());
         raw.send(format!("PING {said}\r\n").as_bytes());
-        raw.expect(&mut node, answered);
+        raw.expect(&mut node, own);
         raw.send(&good_hello());
         let answer = raw.until(&mut node, |input| matches!(parse_reply(input), Ok(Some(_))));
         let Some((Reply::Array(parts), _)) = parse_reply(&answer).unwrap() else { panic!("{answer:?}") };
         let [Reply::Bulk(nonce), ..] = &parts[..] else { panic!("{parts:?}") };
         let (nonce, theirs) = (unhex(nonce), node.links.incarnation());
         let expected = proof_in(spoken, "accept", (&NONCE, 1), (&nonce, 2), &[theirs]);
-        assert_eq!(answer, credentials(spoken, [&hex(&nonce), &expected], theirs), "PING {said}");
+        assert_eq!(answer, credentials([&hex(&nonce), &expected], theirs), "PING {said}");
         let own = proof_in(spoken, "dial", (&NONCE, 1), (&nonce, 2), &[theirs, 7]);
-        raw.send(&credentials(spoken, ["AUTH-RAFT", &own], 7));
+        raw.send(&credentials(["AUTH-RAFT", &own], 7));
         raw.expect(&mut node, "+OK\r\n");
     }
 }
 
 #[test]
-fn a_node_of_a_former_release_is_spoken_to_in_its_version() {
-    for (pong, spoken) in
-        [("+PONG\r\n", 1), ("+PONG 1\r\n", 1), ("+PONG 2\r\n", 2), ("+PONG 99\r\n", PROTOCOL_VERSION)]
-    {
+fn a_node_of_the_last_release_is_spoken_to_in_its_version() {
+    for (pong, spoken) in [("+PONG 4\r\n", OLDEST_VERSION), ("+PONG 99\r\n", PROTOCOL_VERSION)] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut node = Node::new(1);
         node.dial(2, listener.local_addr().unwrap());
@@ -409,17 +419,36 @@ fn a_node_of_a_former_release_is_spoken_to_in_its_version() {
         let expected_ping = command(&["PING", &PROTOCOL_VERSION.to_string()]);
         let hello = sent.strip_prefix(&expected_ping[..]).expect("the version comes first");
         let words: Vec<&str> = std::str::from_utf8(hello).unwrap().split("\r\n").collect();
-        assert_eq!((words[2], words[4]), ("HELLO-RAFT", "1"), "what a node of version 1 takes");
+        assert_eq!((words[2], words[4]), ("HELLO-RAFT", "1"));
         let theirs = unhex(words[12].as_bytes());
         let accepted = proof_in(spoken, "accept", (&theirs, 1), (&NONCE, 2), &[7]);
         raw.send(pong.as_bytes());
-        raw.send(&credentials(spoken, [&hex(&NONCE), &accepted], 7));
+        raw.send(&credentials([&hex(&NONCE), &accepted], 7));
         let dialled = proof_in(spoken, "dial", (&theirs, 1), (&NONCE, 2), &[7, node.links.incarnation()]);
-        let auth = credentials(spoken, ["AUTH-RAFT", &dialled], node.links.incarnation());
+        let auth = credentials(["AUTH-RAFT", &dialled], node.links.incarnation());
         raw.expect(&mut node, std::str::from_utf8(&auth).unwrap());
         raw.send(b"+OK\r\n");
         run(&mut [&mut node], |nodes| nodes[0].is_up(2));
         assert_eq!(node.links.peer_version(2), spoken, "{pong}");
-        assert_eq!(node.links.incarnation_at(2), Some(if spoken >= 3 { 7 } else { 0 }));
+        assert_eq!(node.links.incarnation_at(2), Some(7));
     }
+}
+
+#[test]
+fn a_process_whose_release_is_refused_gets_no_link_until_it_is_replaced() {
+    let (mut node, mut old) = (Node::new(1), Node::new(2));
+    node.dial(2, old.address());
+    old.dial(1, node.address());
+    run(&mut [&mut node, &mut old], |nodes| nodes[0].is_up(2) && nodes[1].is_up(1));
+    node.links.refuse_release(Caller { id: 2, incarnation: old.links.incarnation() });
+    let is_refused = |node: &Node, peer| {
+        let stats = node.links.peer_stats(peer).unwrap();
+        !stats.connected && stats.rejected >= 3 && stats.last_error.is_some_and(|it| it.contains(TOO_OLD))
+    };
+    run(&mut [&mut node, &mut old], |nodes| is_refused(nodes[0], 2) && is_refused(nodes[1], 1));
+
+    let mut upgraded = Node::new(2);
+    node.dial(2, upgraded.address());
+    upgraded.dial(1, node.address());
+    run(&mut [&mut node, &mut upgraded], |nodes| nodes[0].is_up(2) && nodes[1].is_up(1));
 }

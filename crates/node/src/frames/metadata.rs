@@ -58,6 +58,11 @@ pub struct NodeMetadata {
 }
 
 impl NodeMetadata {
+    /// Whether the node runs a release that speaks the protocol of 0.6.0, but is older.
+    pub fn is_too_old(&self) -> bool {
+        ["0.4.", "0.5."].iter().any(|release| self.module.starts_with(release))
+    }
+
     pub(super) fn to_text(&self) -> String {
         let server = self.server.map_or(String::new(), |server| server.to_string());
         let trouble = truncated(&self.trouble, MAX_TROUBLE_BYTES).replace(char::is_control, " ");

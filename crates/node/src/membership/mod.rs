@@ -179,7 +179,7 @@ impl Node {
             // The frame is for a removed node that used to run at this address.
             MembershipFrame::YouWereRemoved { id } if id != self.id => {}
             MembershipFrame::YouWereRemoved { .. } => self.membership.removed.reported_by(from),
-            MembershipFrame::NodeMetadata(metadata) => self.on_metadata(from, metadata),
+            MembershipFrame::NodeMetadata(metadata) => self.on_metadata(world, from, metadata),
         }
     }
 

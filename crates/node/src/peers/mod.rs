@@ -33,7 +33,7 @@ use redisraft_model::records::notifications::Demand;
 use redisraft_model::status::health::{Health, MAX_LAG_MS, Problem, Reported};
 use redisraft_model::status::preflight::{Ineligibility, Preflight};
 use redisraft_model::status::unanswered::Unanswered;
-use redisraft_net::{Caller, Forward, Forwarded};
+use redisraft_net::{Caller, Forward, Forwarded, TOO_OLD};
 use std::sync::mpsc::Sender;
 use warnings::{Contact, Warnings};
 
@@ -289,7 +289,11 @@ impl Node {
 
 /// The exchange of metadata.
 impl Node {
-    pub(crate) fn on_metadata(&mut self, from: NodeId, metadata: NodeMetadata) {
+    pub(crate) fn on_metadata<W: World>(&mut self, world: &mut W, from: NodeId, metadata: NodeMetadata) {
+        if let Some(incarnation) = world.incarnation_at(from).filter(|_| metadata.is_too_old()) {
+            log::error!("node {from} runs release {}, and is refused: {TOO_OLD}", metadata.module);
+            world.refuse_release(Caller { id: from, incarnation });
+        }
         self.server.failures.on_losses(&metadata.losses);
         if self.peers.records.on_metadata(from, metadata, &self.membership.peer_addresses(self.committed)) {
             self.reports.touch();

@@ -193,6 +193,10 @@ impl World for RealWorld {
         self.links.turn_away(caller, reason);
     }
 
+    fn refuse_release(&mut self, caller: Caller) {
+        self.links.refuse_release(caller);
+    }
+
     fn peer_report(&mut self, id: NodeId) -> PeerReport {
         let Some(stats) = self.links.peer_stats(id) else { return PeerReport::default() };
         PeerReport {

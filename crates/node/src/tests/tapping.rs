@@ -248,6 +248,6 @@ fn gateway_is_told_of_a_member_that_logs_no_notifications() {
         );
         follower.world.now_us += 100_000;
         let response = follower.tap(Question { wait_us: 0, ..from(4) }).unwrap();
-        assert_eq!(response.outline.tells_writes, notifications.is_some());
+        assert_eq!(response.outline.has_older_member, notifications.is_none());
     }
 }

@@ -74,7 +74,9 @@ pub struct PaperWorld {
     pub capture_stops: usize,
     /// The kind and version of the local server.
     pub server: Option<Server>,
-    /// Peers of a former release.
+    /// The processes whose release the node has refused.
+    pub refused: Vec<Caller>,
+    /// Peers of the last release.
     pub former: BTreeSet<NodeId>,
     /// The test answers the frames about forks. Otherwise the peers are like those of release 0.3 in that.
     pub plays_forks: bool,
@@ -117,6 +119,7 @@ impl PaperWorld {
             max_unwritten_bytes: u64::MAX,
             capture_stops: 0,
             server: None,
+            refused: Vec::new(),
             former: BTreeSet::new(),
             plays_forks: false,
         }
@@ -239,6 +242,10 @@ impl World for PaperWorld {
 
     fn turn_away(&mut self, caller: Caller, reason: &str) {
         self.turned_away.push((caller, reason.to_string()));
+    }
+
+    fn refuse_release(&mut self, caller: Caller) {
+        self.refused.push(caller);
     }
 
     fn is_vacant(&self, id: NodeId) -> bool {

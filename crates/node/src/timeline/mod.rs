@@ -290,7 +290,7 @@ impl Node {
                     && !status.is_clone
                     && status.log.first_corrupt_entry.is_empty(),
                 takes_commands: settings.follower_proxy || settings.witness,
-                tells_writes: !status.members.iter().any(is_older),
+                has_older_member: status.members.iter().any(is_older),
                 leader,
                 members: status.members.iter().map(member).collect(),
             }

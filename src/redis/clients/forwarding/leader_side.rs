@@ -12,7 +12,9 @@ use redisraft_frontend::scripts::{HIDES_WRITES, hides_writes};
 use redisraft_frontend::slots::rules::Breach;
 use redisraft_introspection::health;
 use redisraft_model::replies::tree::Tree;
-use redisraft_net::{BatchName, DECLINED, ForwardedSession, ONLY_FOR_NODES, challenge, proven_secret};
+use redisraft_net::{
+    BatchName, DECLINED, ForwardedSession, ONLY_FOR_NODES, TOO_OLD, challenge, proven_secret,
+};
 use std::ffi::CStr;
 
 /// The rights of [`ForwardedSession::publisher`]. The forwarding node has checked those of its client.
@@ -20,18 +22,24 @@ const PUBLISHER_RULES: [&CStr; 5] = [c"on", c"allchannels", c"+publish", c"+spub
 
 static PUBLISHER: Locked<Option<ModuleUser>> = Locked::new();
 
-fn ask_for_proof(ctx: &Ctx, nodes: &Nodes, service: Service) -> Result<Done, String> {
+/// Notes that the client calls itself a node, and returns the nonce for its proof.
+fn greet(ctx: &Ctx, nodes: &Nodes, service: Service) -> Result<String, String> {
     let nonce = challenge().map_err(|error| format!("ERR the system gives no random numbers: {error}"))?;
     nodes.greet(ctx.client_id(), &nonce, service);
-    Ok(ctx.reply_bulk(nonce.as_bytes()))
+    Ok(nonce)
+}
+
+fn ask_for_proof(ctx: &Ctx, nodes: &Nodes, service: Service) -> Result<Done, String> {
+    Ok(ctx.reply_bulk(greet(ctx, nodes, service)?.as_bytes()))
 }
 
 fn offer_receipts(ctx: &Ctx, state: &'static Serving, service: Service) -> Result<Done, String> {
     if ctx.can_block() {
         sender::learn(ctx.client_id());
     }
-    // The filter could not take a tag off. The other node takes this for the answer of an earlier release.
+    // The filter could not take a tag off. After this error the other node asks for `PIPELINE`.
     if !sender::is_known() {
+        greet(ctx, &state.forwarding.nodes, Service::Pipeline)?;
         return Ok(ctx.wrong_arity());
     }
     // Only the main thread can write replies before the end of its turn.
@@ -162,10 +170,13 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
             .and_then(|()| ask_for_proof(ctx, nodes, Service::Single)),
         [_] => ask_for_proof(ctx, nodes, Service::Single),
         [_, option] if option.is("pipeline") => ask_for_proof(ctx, nodes, Service::Pipeline),
-        [_, option] if option.is("receipts") => offer_receipts(ctx, state, Service::Pipeline),
-        [_, option] if option.is("batches") => offer_receipts(ctx, state, Service::Batches),
-        [_, option] if option.is("delimited") || option.is("endorsed") => {
-            offer_receipts(ctx, state, Service::Delimited)
+        [_, option] if option.is("endorsed") => offer_receipts(ctx, state, Service::Delimited),
+        // Older releases begin with one of these words. Release 0.6.0 tries them only after a refusal of `ENDORSED`.
+        [_, option]
+            if ["receipts", "batches", "delimited"].iter().any(|word| option.is(word))
+                && !nodes.has(ctx.client_id()) =>
+        {
+            Err(format!("ERR {TOO_OLD}"))
         }
         [_, verb] if verb.is("endorse") => endorse(ctx, state),
         [_, verb] if verb.is("recall") => recall(ctx, state),
