@@ -204,7 +204,7 @@ fn the_child_copies_little_of_the_dataset() {
     assert!(most_kb < used_kb / 2, "the child has copied {most_kb} of {used_kb} kB");
 }
 
-/// Nodes of release 0.2 use `DEBUG DIGEST`. So does a node that does not know its server, and says so in its log.
+/// A node that does not know its server uses `DEBUG DIGEST`, and says so in its log.
 #[test]
 fn the_digest_is_that_of_the_server_for_every_kind_of_value() {
     let _serial = serial(seconds(240));

@@ -1,10 +1,7 @@
 //! Nodes take turns with their forks, and a fork that stops a server for longer than the election timeout causes no election.
 
 use crate::sites::start_with_witness;
-use crate::upgrade::released_module;
-use cluster::{
-    CALM, Cluster, Options, PATIENCE, compile_library, holds_within, millis, seconds, serial, wait_for,
-};
+use cluster::{Cluster, Options, PATIENCE, compile_library, holds_within, millis, seconds, serial, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::path::Path;
@@ -114,21 +111,4 @@ fn one_node_dumps_at_a_time_also_across_an_election() {
     let child = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).expect("its child");
     kill(Pid::from_raw(child.trim().parse().expect("a pid")), Signal::SIGKILL).expect("it lives still");
     wait_for("the turns of the others", PATIENCE, || has_snapshot(leader) && has_snapshot(second));
-}
-
-#[test]
-fn beside_a_voter_of_release_0_3_a_node_forks_and_the_status_warns() {
-    let _serial = serial(seconds(120));
-    let home = tempfile::tempdir().expect("a directory");
-    let mut cluster = Cluster::start_with(&with_slow_forks(home.path(), &CALM));
-    let leader = cluster.serving_leader();
-    let [forking, earlier] = [1, 2].map(|step| (leader + step) % 3);
-    order(&cluster, leader, "CONFIG SET raft.election-timeout 7000");
-    cluster.kill(earlier);
-    cluster.server(earlier).upgrade(None, Some(released_module("0.3.0")));
-    cluster.restart(earlier);
-    cluster.wait_converged();
-    order(&cluster, forking, "RAFT.DEBUG COMPACT");
-    let warning = format!("the last fork of 127.0.0.1:{} took", cluster.port(forking));
-    wait_for("the warning", PATIENCE, || order(&cluster, leader, "RAFT.STATUS").contains(&warning));
 }

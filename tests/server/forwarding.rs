@@ -690,17 +690,14 @@ fn a_node_executes_nothing_behind_a_redirected_command_when_it_begins_to_lead() 
     let _serial = serial(seconds(120));
     let mut cluster = steady();
     let follower = cluster.follower();
-    let [mut pipelined, mut released] = [follower; 2].map(|node| cluster.connect(node));
+    let mut pipelined = cluster.connect(follower);
     let nonce = pipelined.run("RAFT.FORWARD PIPELINE").text();
-    released.run("RAFT.FORWARD");
     assert!(pipelined.run("INCR n").text().ends_with(&nonce));
-    assert!(released.run("INCR n").is_error("MOVED"));
     cluster.transfer(follower);
     assert!(cluster.connect(follower).run("SET ready 1").is_ok());
     for line in ["INCR n", "PUBLISH c x", "MULTI", "EXEC"] {
         assert!(pipelined.run(line).text().ends_with(&nonce), "{line}");
     }
-    assert_eq!(released.run("INCR n").integer(), 1, "a node of the first release uses its connection again");
 }
 
 /// A client that appends 1, 2, .. to a list through one node, in pipelines, until it is stopped or disconnected.

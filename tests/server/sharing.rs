@@ -286,9 +286,6 @@ fn bad_input_changes_nothing_and_passwords_are_shown_nowhere() {
     assert!(dump.contains("app") && !dump.contains("sesame"), "{dump}");
     assert!(!shown.contains("sesame"), "{shown}");
     assert!(raftlog_tool(&["verify", "--deep", log.to_str().unwrap()]).status.success());
-
-    // A joiner of an earlier release lacks the last word.
-    refused(&mut admin, "RAFT.NODE INVITE 0 127.0.0.1:1 127.0.0.1:2", "only release 0.3 or later");
 }
 
 #[test]

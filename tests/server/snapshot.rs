@@ -1,7 +1,7 @@
 //! Snapshots on real servers: made, restarted from, sent to followers; members, data types and the user's own dumps
 //! survive them.
 
-pub mod growth;
+mod growth;
 mod unloadable;
 
 use std::path::{Path, PathBuf};

@@ -23,13 +23,6 @@ pub fn former_module() -> PathBuf {
         .map_or_else(|| released_module(last_release()), |path| built(path.into()))
 }
 
-/// That module if it is older than release 0.3.0, and else the one of 0.3.0.
-fn former_module_before_0_4() -> PathBuf {
-    let former = former_module();
-    let is_older = ["0.1.0", "0.2.0"].iter().any(|it| former.ends_with(format!("{it}/libredisraft.so")));
-    if is_older { former } else { released_module("0.3.0") }
-}
-
 fn built(module: PathBuf) -> PathBuf {
     module.canonicalize().unwrap_or_else(|error| {
         panic!(
@@ -184,21 +177,6 @@ fn the_data_of_the_former_version_grows_to_two_groups() {
     assert_eq!([deployment.order(0, "GET bar"), deployment.order(1, "GET foo")], ["2", "10"]);
 }
 
-/// Its disk may be too small for a long log.
-#[test]
-fn a_node_of_a_release_before_0_4_is_sent_a_snapshot_after_an_absence_as_before() {
-    let _serial = serial(seconds(400));
-    let library = Some(former_module_before_0_4());
-    let mut options = Options { library, ..crate::snapshot::growth::options() };
-    options.module_arguments.extend(CALM.map(str::to_string));
-    let mut cluster = Cluster::start_with(&options);
-    for node in [0, 1] {
-        upgrade(&mut cluster, node, false);
-        cluster.wait_converged();
-    }
-    assert_eq!(crate::snapshot::growth::snapshots_sent_after_an_absence(&mut cluster), 1);
-}
-
 #[test]
 fn a_node_goes_back_to_the_former_version_with_what_it_has_stored_meanwhile() {
     let _serial = serial(seconds(400));
@@ -246,43 +224,4 @@ fn nodes_of_the_former_version_elect_nobody_while_a_shortened_lease_lasts() {
         survivors.iter_mut().any(|node| node.call(&["SET", "k", "v"]).is_ok_and(|reply| reply.is_ok()))
     });
     assert!(Instant::now() >= lasts_until, "a write was answered during the lease of the dead leader");
-}
-
-#[test]
-#[ignore = "needs a release without groups: scripts/checks/upgrade.sh runs it for those before 0.3"]
-fn the_former_version_is_never_a_member_of_a_group() {
-    let _serial = serial(seconds(400));
-    let former = former_module();
-    let (library, module_arguments) = (Some(former.clone()), vec!["election-timeout=3000".into()]);
-    let mut cluster =
-        Cluster::start_with(&Options { size: 2, library, module_arguments, ..Options::default() });
-    cluster.client().repeat(&["SET", "k", "v"]);
-    let [refused, accepted] = [0, 1].map(|node| {
-        upgrade(&mut cluster, node, false);
-        cluster.wait_converged();
-        lead(&mut cluster, 0);
-        cluster.serving_leader();
-        cluster.connect(0).run("RAFT.GROUP INIT a")
-    });
-    assert!(
-        refused.is_error("ERR") && refused.text().contains(&format!("node {}", cluster.id(1))),
-        "{refused}"
-    );
-    assert!(!accepted.is_error(""), "{accepted}");
-    assert_eq!(cluster.client().repeat(&["GET", "k"]).text(), "v");
-
-    let joiner = cluster.grow();
-    let refusal = cluster.join(joiner, 0);
-    assert!(refusal.text().contains("only release 0.3"), "{refusal}");
-    upgrade(&mut cluster, joiner, false);
-    join(&cluster, joiner, 0);
-
-    cluster.server(1).terminate();
-    cluster.server(1).upgrade(None, Some(former));
-    cluster.server(1).relaunch();
-    assert_ne!(cluster.server(1).wait_exit(), Some(0));
-    assert!(cluster.server(1).log_text().contains("membership entry: malformed"));
-    cluster.server(1).upgrade(None, None);
-    cluster.restart(1);
-    wait_field(&cluster, 1, "raft_group", "a");
 }

@@ -6,7 +6,6 @@ use cluster::damage::raftlog_tool;
 use cluster::load::Load;
 use cluster::strict::{self, Manner, Strict};
 use cluster::{Client, Cluster, Options, PATIENCE, Server, Setup, holds_within, seconds, serial, wait_for};
-use std::path::PathBuf;
 
 pub const WITNESS: usize = 2;
 const SHORT_LOG: [&str; 2] = ["log-segment-size=64kb", "log-max-file-size=64kb"];
@@ -328,31 +327,4 @@ fn leadership_moves_to_a_priority_without_an_error_beside_a_member_that_only_rea
     let accounts = clients.stop("a priority");
     strict::without_errors(&accounts);
     strict::verify(&mut cluster, &accounts);
-}
-
-#[test]
-#[ignore = "needs release 0.2.0: scripts/checks/upgrade.sh 0.2.0"]
-fn duties_work_beside_nodes_of_release_0_2() {
-    let _serial = serial(seconds(300));
-    let released = PathBuf::from(std::env::var("FORMER_MODULE").expect("FORMER_MODULE"));
-    let beside_released = |duty, voters| {
-        let mut cluster = apart(duty, &SHORT_LOG);
-        for node in [0, 1] {
-            cluster.kill(node);
-            let mut arguments = cluster.server_at(node).setup().module.clone().expect("a module");
-            arguments.pop();
-            cluster.server(node).set_module_arguments(arguments);
-            cluster.server(node).upgrade(None, Some(released.clone()));
-            cluster.restart(node);
-        }
-        form(cluster, voters)
-    };
-    lose_the_only_dataset(&mut beside_released("witness=yes", 3));
-
-    let cluster = beside_released("voter=no", 2);
-    until(&cluster, 2, "RAFT.HEALTH", "ready");
-    assert!(
-        !holds_within(seconds(3), || cluster.number(0, "raft_num_voting_nodes") == 3),
-        "it was given a vote"
-    );
 }

@@ -3,7 +3,7 @@
 use super::{LIMIT, PATIENCE, calm};
 use cluster::{Cluster, Options, serial, wait_for};
 
-pub fn options() -> Options {
+fn options() -> Options {
     Options { module_arguments: vec!["log-segment-size=1mb".to_string()], ..Options::default() }
 }
 
@@ -16,7 +16,7 @@ fn write_megabytes(cluster: &Cluster, node: usize, count: usize) {
 
 /// Node 2 misses 20 MB of writes to 24 MB of data, a snapshot on both other nodes, and a change of leader. Returns how many
 /// snapshots it is sent afterwards.
-pub fn snapshots_sent_after_an_absence(cluster: &mut Cluster) -> i64 {
+fn snapshots_sent_after_an_absence(cluster: &mut Cluster) -> i64 {
     cluster.transfer(0);
     write_megabytes(cluster, 0, 24);
     cluster.wait_converged();
