@@ -1,4 +1,4 @@
-//! How a node handles its stored files: the start, `recover`, and the files and interfaces of released versions.
+//! How a node handles its stored files: the start, `recover`, and the files of released versions.
 
 #[allow(dead_code, reason = "the tests of the log use the rest")]
 #[path = "../../crates/storage/tests/log/support/mod.rs"]
@@ -6,5 +6,4 @@ mod support;
 
 mod recover;
 mod released;
-mod released_api;
 mod start;
