@@ -22,11 +22,5 @@ pub use redisraft_resp as resp;
 pub use redisraft_storage::{log, snapshot};
 pub mod recover;
 
-/// The path under which earlier releases have named the members of [`recover`].
-#[doc(hidden)]
-pub mod node {
-    pub use redisraft_model::cluster::members;
-}
-
 #[cfg(feature = "redis")]
 mod redis;

@@ -39,7 +39,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         Event::BeforeSleep => output::sharing_pauses(|| end_turn(ctx, state)),
         Event::Cron => {
             listeners::look(ctx, state.serving);
-            state.serving.gateway.iter().for_each(|subscribers| subscribers.look(ctx, state.serving));
+            state.serving.gateway.iter().for_each(|subscribers| subscribers.look());
             description::compare(ctx, state.serving);
             registry::look(state.serving);
             state.serving.forwarding.nodes.unpark_unblocked(&mut forwarding::host(state.serving));

@@ -5,7 +5,7 @@ use redisraft_introspection::status::names::{Name, parse_id};
 use redisraft_model::bridge::{AdminRequest, RequestId, ToNode, ToRaft, ToRuntime};
 use redisraft_model::cluster::address::{AddressError, Addresses, HostPort, without_password};
 use redisraft_model::replies::errors::moved;
-use redisraft_model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
+use redisraft_model::shared_config::JOINS_SHARING;
 use redisraft_model::status::Status;
 use redisraft_storage::limits::CLUSTER_ID_BYTES;
 use redisraft_text::echo;
@@ -83,14 +83,11 @@ pub(super) fn no_address(text: &str, error: AddressError) -> String {
 /// What a joiner is checked against.
 #[derive(Clone, Copy, Default)]
 pub struct Invitation {
-    /// The log holds users and settings, or is that of a group, which earlier releases cannot read.
-    pub needs_release_0_3: bool,
     /// The links are encrypted, and the joiner's connection is not.
     pub lacks_tls: bool,
 }
 
-/// `RAFT.NODE ADD|INVITE <id or 0> <host:port> [peer host:port]`. A joiner adds `MEMORY` if it keeps its log there, and
-/// then what its release can read.
+/// `RAFT.NODE ADD|INVITE <id or 0> <host:port> [peer host:port]`. A joiner adds `MEMORY` if it keeps its log there.
 pub struct Addition {
     id: u64,
     addresses: Addresses,
@@ -102,9 +99,7 @@ impl Addition {
     /// `invitation` is `None` for `ADD`.
     pub fn parse(mut words: &[String], invitation: Option<Invitation>) -> Result<Addition, Refusal> {
         let (invites, checked) = (invitation.is_some(), invitation.unwrap_or_default());
-        if !take_last(&mut words, 3, JOINS_SHARING) && checked.needs_release_0_3 {
-            return Err(Refusal::Error(JOINER_IS_TOO_OLD.into()));
-        }
+        take_last(&mut words, 3, JOINS_SHARING);
         let in_memory = invites && take_last(&mut words, 3, "memory");
         let ([id, address] | [id, address, _]) = words else { return Err(Refusal::Arity) };
         if checked.lacks_tls {
@@ -138,11 +133,6 @@ pub fn for_leader(status: &Status, node: &str) -> Result<u64, String> {
     match (Name::parse(node), routing::leader_elsewhere(status)) {
         (Err(reason), _) => Err(format!("ERR {reason}")),
         (Ok(Name::Id(id)), _) => Ok(id),
-        (Ok(name), Some(_)) if status.leader().is_some_and(|leader| leader.reported.is_earlier_release) => {
-            let advice =
-                |id| format!("the leader is of an earlier release, and takes only ids: the id is {id}");
-            Err(format!("ERR {}", name.find(status).map_or_else(|reason| reason, advice)))
-        }
         (Ok(_), Some(leader)) => Err(moved(0, leader)),
         (Ok(name), None) => name.find(status).map_err(|reason| format!("ERR {reason}")),
     }
@@ -202,8 +192,7 @@ mod tests {
             (add("0 a:60000", None), "beyond 65535"),
             (add("0 a:1 a:2 memory", None), "Arity"),
             (add("7 a:1 a:2 memory", Some(open)), "it must be 0"),
-            (add("0 a:1 a:2", Some(Invitation { needs_release_0_3: true, ..open })), "0.3 or later"),
-            (add("0 a:1 a:2", Some(Invitation { lacks_tls: true, ..open })), "TLS only"),
+            (add("0 a:1 a:2", Some(Invitation { lacks_tls: true })), "TLS only"),
         ] {
             assert!(format!("{refusal:?}").contains(reason), "{refusal:?} lacks {reason}");
         }

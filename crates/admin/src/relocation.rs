@@ -77,7 +77,6 @@ pub fn check_is_needed(status: &Status) -> Result<(), &'static str> {
 fn locate(address: &str, client: &Client) -> Result<Location, String> {
     match client.call(address, &["RAFT.NODE", "LOCATION"])?.1 {
         Reply::Error(error) => Err(match ErrorCode::of(&error) {
-            ErrorCode::UnknownSubcommand => format!("{address} runs a release before 0.5: upgrade it"),
             code if code.lacks_rights() => {
                 format!("{address} refused: {error} (set raft.cluster-user and raft.cluster-password)")
             }

@@ -103,21 +103,6 @@ impl Raft {
         }
     }
 
-    /// The former name of [`Raft::announce_pause`].
-    pub fn excuse(&mut self, now_us: u64, node: NodeId, length_us: u64) {
-        self.announce_pause(now_us, node, length_us);
-    }
-
-    /// The former name of [`Raft::end_pause`].
-    pub fn end_excuse(&mut self, now_us: u64, node: NodeId) {
-        self.end_pause(now_us, node);
-    }
-
-    /// The former name of [`Raft::is_pausing`].
-    pub fn is_excused(&self, now_us: u64, node: NodeId) -> bool {
-        self.is_pausing(now_us, node)
-    }
-
     /// The time from which the silence of `peer` counts, if it was last heard at `heard_us`. It may lie ahead.
     pub fn silent_since_us(&self, peer: NodeId, heard_us: u64) -> u64 {
         self.core.announced_pauses.silent_since_us(peer, heard_us)

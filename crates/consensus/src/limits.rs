@@ -6,5 +6,3 @@ pub const MAX_ENTRIES_PER_MESSAGE: usize = 1024;
 pub const MAX_ENTRY_BYTES: usize = (1 << 30) - (1 << 16);
 /// The longest pause that one announcement can cover.
 pub const MAX_PAUSE_US: u64 = 60_000_000;
-/// The former name of [`MAX_PAUSE_US`].
-pub const MAX_EXCUSE_US: u64 = MAX_PAUSE_US;

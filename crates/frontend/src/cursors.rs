@@ -17,10 +17,6 @@
 //! | start and end | `0` |
 //! | usual | position, tag, `1` |
 //! | has missed its server | position, restarts, misses, tag, `10` |
-//! | while a member has a release without tags | one of the two above, `1`, at least two zeros |
-//!
-//! A member without tags takes the low bits of a cursor for a position. It starts over if they are zero, and otherwise
-//! skips less of its table the more zeros there are.
 //!
 //! Cursors stay short, because libraries read them as a double or a signed number, and Lua prints 14 digits.
 
@@ -36,17 +32,12 @@ const RANK_BITS: u32 = 3;
 const START_UNIT_MS: u64 = 100;
 const MISS_BITS: u32 = 6;
 const RESTART_BITS: u32 = 2;
-/// The most bits that always fit into 14 digits.
-const PADDED_BITS: u32 = 46;
 
 /// The longest position that fits into a cursor beside its other fields.
 const POSITION_BITS: u32 = u64::BITS - (RESTART_BITS + MISS_BITS + TAG_BITS + 2);
 
 const MAX_MISSES: u64 = mask(MISS_BITS);
 const MAX_RESTARTS: u64 = mask(RESTART_BITS);
-
-/// The last release whose cursors have no tags.
-const LAST_WITHOUT_TAGS: [u32; 3] = [0, 5, 1];
 
 const fn mask(bits: u32) -> u64 {
     (1 << bits) - 1
@@ -63,11 +54,8 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Any number is some cursor. Most cursors of a server without tags get position 0, and the others an arbitrary tag.
+    /// Any number is some cursor.
     fn from_number(mut number: u64) -> Cursor {
-        if number != 0 && number & 0b11 == 0 {
-            number = number >> number.trailing_zeros() >> 1;
-        }
         let has_missed = number & 1 == 0;
         let mut take = |bits| {
             let field = number & mask(bits);
@@ -120,7 +108,6 @@ pub struct Page {
 pub struct Scanner {
     tag: u64,
     follows: bool,
-    pads: bool,
 }
 
 impl Scanner {
@@ -136,9 +123,7 @@ impl Scanner {
             // The id is added because a key may move to a group that is in the same term.
             term => term.wrapping_add(crc16(status.cluster_id.as_bytes()).into()) << 1 | 1,
         };
-        let pads =
-            status.members.iter().filter_map(|member| member.reported.module.as_deref()).any(lacks_tags);
-        Scanner { tag: tag & mask(TAG_BITS), follows, pads }
+        Scanner { tag: tag & mask(TAG_BITS), follows }
     }
 
     pub fn step(self, cursor: u64) -> Step {
@@ -149,7 +134,7 @@ impl Scanner {
         } else if !self.follows {
             Step::Reads(Page { position: 0, restarts })
         } else if misses < MAX_MISSES {
-            Step::Waits(self.padded(Cursor { misses: misses + 1, ..cursor }.to_number()))
+            Step::Waits(Cursor { misses: misses + 1, ..cursor }.to_number())
         } else if restarts < MAX_RESTARTS {
             Step::Reads(Page { position: 0, restarts: restarts + 1 })
         } else {
@@ -161,23 +146,9 @@ impl Scanner {
     pub fn cursor(self, page: Page, position: u64) -> u64 {
         match position {
             0 => 0,
-            _ => self
-                .padded(Cursor { position, restarts: page.restarts, misses: 0, tag: self.tag }.to_number()),
+            _ => Cursor { position, restarts: page.restarts, misses: 0, tag: self.tag }.to_number(),
         }
     }
-
-    fn padded(self, cursor: u64) -> u64 {
-        match PADDED_BITS.checked_sub(cursor.ilog2() + 2) {
-            Some(zeros @ 2..) if self.pads => (cursor << 1 | 1) << zeros,
-            _ => cursor,
-        }
-    }
-}
-
-/// A build between two releases has the version of the earlier one.
-fn lacks_tags(version: &str) -> bool {
-    version != env!("CARGO_PKG_VERSION")
-        && version.split('.').map(|part| part.parse().unwrap_or(u32::MAX)).le(LAST_WITHOUT_TAGS)
 }
 
 /// How the reply of a scan begins, in both protocols.
@@ -290,22 +261,8 @@ mod tests {
 
     #[test]
     fn a_cursor_has_at_most_14_digits() {
-        for pads in [false, true] {
-            let server = Scanner { tag: mask(TAG_BITS), follows: false, pads };
-            assert!((1..=31).all(|bits| server.cursor(Page::default(), mask(bits)) < 10u64.pow(14)));
-        }
-    }
-
-    #[test]
-    fn only_earlier_releases_lack_tags() {
-        assert!(["0.2.0", "0.4.9", "0.5.0"].into_iter().all(lacks_tags));
-        assert!(![env!("CARGO_PKG_VERSION"), "0.5.2", "0.10.0", "1.0.0", "next"].into_iter().any(lacks_tags));
-    }
-
-    #[test]
-    fn a_padded_cursor_of_a_small_table_is_its_start_without_tags() {
-        let server = Scanner { pads: true, ..leader(1) };
-        assert!((1..1 << 14).all(|position| server.cursor(Page::default(), position) & mask(16) == 0));
+        let server = Scanner { tag: mask(TAG_BITS), follows: false };
+        assert!((1..=31).all(|bits| server.cursor(Page::default(), mask(bits)) < 10u64.pow(14)));
     }
 
     #[test]
@@ -325,15 +282,15 @@ mod tests {
     proptest! {
         #[test]
         fn a_server_reads_on_at_its_own_cursor(
-            position in 1u64..1 << 36, shift in 0u32..36, restarts in 0..=MAX_RESTARTS, tag: u64, pads: bool
+            position in 1u64..1 << 36, shift in 0u32..36, restarts in 0..=MAX_RESTARTS, tag: u64
         ) {
-            let (server, page) = (Scanner { pads, ..follower(tag) }, Page { position: position >> shift | 1, restarts });
+            let (server, page) = (follower(tag), Page { position: position >> shift | 1, restarts });
             prop_assert_eq!(server.step(server.cursor(page, page.position)), Step::Reads(page));
         }
 
         #[test]
-        fn any_number_is_taken_and_never_ends_a_scan_unread(cursor: u64, shift in 0u32..64, pads: bool) {
-            prop_assert_ne!(Scanner { pads, ..follower(1) }.step(cursor >> shift), Step::Waits(0));
+        fn any_number_is_taken_and_never_ends_a_scan_unread(cursor: u64, shift in 0u32..64) {
+            prop_assert_ne!(follower(1).step(cursor >> shift), Step::Waits(0));
             prop_assert_eq!(split_head(head(cursor >> shift).as_bytes()).map(|it| it.0), Some(cursor >> shift).filter(|it| it >> POSITION_BITS == 0));
         }
     }

@@ -18,7 +18,7 @@ pub enum Endorsing {
     Given(Endorsement),
     /// The member leads, knows no leader, has no vote, or is one of more than three voters.
     Withheld,
-    /// The member cannot be reached, or has answered with an error, as older releases do.
+    /// The member cannot be reached, or has answered with an error.
     Failed,
 }
 

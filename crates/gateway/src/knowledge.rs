@@ -55,8 +55,6 @@ pub struct Knowledge {
     leader_changes: u64,
     failed: Vec<NodeId>,
     server: Option<ServerDescription>,
-    /// The last answer had [`Outline::has_older_member`].
-    hears_no_writes: bool,
     /// The entries so far end within a turn of the leader, whose notifications come with its last entry.
     is_split: bool,
     /// The gateway has decided to skip entries, and has not yet learned where the log ends.
@@ -69,13 +67,7 @@ impl Knowledge {
         // A member names the end of its log only to a gateway that asks for the secret.
         let known = self.cluster.as_ref().filter(|_| !self.is_skipping);
         let secret = known.map_or(0, |(.., secret)| tap::name_of(secret));
-        Question {
-            next: self.next,
-            secret,
-            users: self.users,
-            takes_partial_users: true,
-            ..Question::default()
-        }
+        Question { next: self.next, secret, users: self.users, ..Question::default() }
     }
 
     /// The first entry that the main thread has not been told of.
@@ -86,15 +78,6 @@ impl Knowledge {
     /// Gives up the entries from [`Knowledge::next`] to the end of the log. The clients are told of the gap (A6, A7).
     pub fn skip_to_end(&mut self) {
         (self.next, self.is_skipping) = (0, true);
-    }
-
-    pub fn hears_no_writes(&self) -> bool {
-        self.hears_no_writes
-    }
-
-    /// Returns `interest`, or an empty interest if the member reports no writes.
-    pub fn served(&self, interest: Interest) -> Interest {
-        if self.hears_no_writes { Interest::default() } else { interest }
     }
 
     pub fn has_cluster(&self) -> bool {
@@ -156,11 +139,10 @@ impl Knowledge {
         if response.next > 0 && std::mem::take(&mut self.is_skipping) {
             response.logged.insert(0, Logged::Gap);
         }
-        self.hears_no_writes = response.outline.has_older_member;
         // A6, A7, A8: if the clients now want more than was asked for, `next` stays unchanged. The same entries are
         // then asked for again, with their messages, keys and notifications.
-        if asked.listens >= listens && asked.interest.covers(self.served(interest)) || self.next == 0 {
-            effects.is_current = response.is_current && !self.hears_no_writes;
+        if asked.listens >= listens && asked.interest.covers(interest) || self.next == 0 {
+            effects.is_current = response.is_current;
             self.add_gaps(&mut response, interest);
             self.next = response.next;
             effects.logged = response.logged;
@@ -180,7 +162,7 @@ impl Knowledge {
 
     /// Tells the caches (A7) and the subscribers of notifications (A8) what the answer may lack.
     fn add_gaps(&mut self, response: &mut TapResponse, interest: Interest) {
-        let mut lacks_record = self.hears_no_writes;
+        let mut lacks_record = false;
         for logged in &response.logged {
             match logged {
                 Logged::Split { is_over, .. } => self.is_split = !is_over,
@@ -191,7 +173,7 @@ impl Knowledge {
         if interest.classes.is_some() && lacks_record {
             response.heard.insert(0, Heard::Classes(Classes::NONE));
         }
-        if interest.keys && (self.hears_no_writes || self.next == 0 || response.heard.contains(&Heard::Gap)) {
+        if interest.keys && (self.next == 0 || response.heard.contains(&Heard::Gap)) {
             response.heard.push(Heard::AllKeys);
         }
     }
@@ -221,13 +203,11 @@ impl Knowledge {
             term: self.term(),
             leader_id: leader.map(|leader| leader.id),
             leader_addr: leader.map(|leader| leader.address.clone()),
-            leader_gives_receipts: leader.is_some_and(|leader| leader.gives_receipts),
             shares_config: self.shares_users,
             leader_changes: self.leader_changes,
             gateway: Some(GatewayStatus {
                 failed: self.failed.clone(),
                 server: self.server.clone(),
-                hears_no_writes: self.hears_no_writes,
                 ..gateway
             }),
             ..Status::default()
@@ -241,7 +221,7 @@ mod tests {
     use redisraft_model::shared_config::Change;
 
     fn response(term: u64, users: u64, next: Index) -> TapResponse {
-        let leader = Some(Leader { term, id: term, address: format!("a:{term}"), gives_receipts: true });
+        let leader = Some(Leader { term, id: term, address: format!("a:{term}") });
         let outline = Outline { cluster_id: "c".repeat(32), is_fit: true, leader, ..Outline::default() };
         let users = Some(Change { version: users, is_whole: true, ..Change::default() });
         TapResponse { outline, users, next, ..TapResponse::default() }

@@ -184,7 +184,7 @@ impl Machine {
         }
         self.advance_tap(view);
         self.caches.advance(view, self.knowledge.next(), &mut self.effects);
-        self.setting_changes.advance(view.now_us, self.knowledge.hears_no_writes(), &mut self.effects);
+        self.setting_changes.advance(view.now_us, &mut self.effects);
         self.advance_logins(view);
         self.prober.advance(view, &mut self.effects);
         self.survey.advance(view, &mut self.effects);
@@ -306,7 +306,7 @@ impl Machine {
         let question = Question {
             origin: view.origin,
             listens: view.listens,
-            interest: self.knowledge.served(view.interest),
+            interest: view.interest,
             // An answer with the secret needs a round trip to the leader, which may be far away.
             wait_us: wait_us.max(tap.timeout_us / 4).max(tap.min_wait_us),
             ..self.knowledge.question()
@@ -481,17 +481,13 @@ impl Machine {
             // Only a call that succeeds makes the gateway ready again.
             || self.logins.blocker.is_some()
             || self.logins.must_end_wait
-            || self.barrier_to_confirm().is_some()
+            || self.caches.barrier_without_index().is_some()
             || self.setting_changes.needs_call();
         is_needed && self.logins.call.is_none() && !self.status.member.is_empty()
     }
 
-    fn barrier_to_confirm(&self) -> Option<u64> {
-        self.caches.barrier_without_index().filter(|_| !self.knowledge.hears_no_writes())
-    }
-
     fn advance_logins(&mut self, view: &View) {
-        let interest = self.knowledge.served(view.interest);
+        let interest = view.interest;
         self.logins.must_end_wait = self.tap.as_ref().is_some_and(|tap| {
             tap.call.is_some_and(|(_, asked)| !asked.confirms && !asked.interest.covers(interest))
                 && tap.address == self.status.member
@@ -506,7 +502,8 @@ impl Machine {
             if call.set_classes.is_some() {
                 call.timeout_us = change_timeout_us(view);
             }
-            let (number, logins, barrier) = (call.number, self.logins.wanted, self.barrier_to_confirm());
+            let (number, logins, barrier) =
+                (call.number, self.logins.wanted, self.caches.barrier_without_index());
             (self.logins.call, self.logins.close_at_us) =
                 (Some(LoginsCall { number, called_at_us: view.now_us, logins, barrier }), None);
             self.effects.push(Effect::Call(call));

@@ -8,7 +8,7 @@ use redisraft_model::shared_config::FromServer;
 use redisraft_model::tap::{self, Interest, Listens, SetClasses};
 use redisraft_model::time::clock;
 use redisraft_net::TOO_OLD;
-use redisraft_net::client::{CallError, Client, Connection, Transport};
+use redisraft_net::client::{CallError, Client, Connection, ErrorCode, Transport};
 use redisraft_net::{Forwarded, last_addresses};
 use redisraft_resp::Reply;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -239,9 +239,13 @@ impl Gateway {
 /// A member of release 0.5 answers `RAFT.TAP` as one of 0.6.0 does, but does not know `RAFT.FORWARD ENDORSE`. Newer
 /// members refuse that command on this connection with another error.
 fn check_release(connection: &mut Connection, timeout: Duration) -> Result<(), CallError> {
-    connection.send(&["RAFT.FORWARD", "ENDORSE"], timeout)?;
+    connection.send(&[b"RAFT.FORWARD", b"ENDORSE"], timeout)?;
     match connection.receive(timeout, timeout, &|| true)? {
         Reply::Error(error) if error.starts_with("ERR wrong number") => Err(CallError::permanent(TOO_OLD)),
+        // Such a port may close the connection after its first error.
+        Reply::Error(error) if ErrorCode::of(&error) == ErrorCode::WrongPort => {
+            Err(CallError::of_reply(&error))
+        }
         _ => Ok(()),
     }
 }

@@ -6,7 +6,6 @@
 
 use crate::events::Effect;
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
-use redisraft_model::replies::errors::GATEWAY;
 use redisraft_model::tap::SetClasses;
 use redisraft_net::client::CallError;
 use redisraft_resp::Reply;
@@ -48,11 +47,10 @@ impl SettingChanges {
         !self.waiting.is_empty() || self.done.is_some()
     }
 
-    /// Refuses the changes that have waited too long, or all if a member is of release 0.4.
-    pub fn advance(&mut self, now_us: u64, is_unsupported: bool, effects: &mut Vec<Effect>) {
-        while self.waiting.front().is_some_and(|first| is_unsupported || now_us >= first.until_us) {
-            let refusal = if is_unsupported { Answer::Refused(GATEWAY.into()) } else { Answer::NoLeader };
-            effects.extend(self.waiting.pop_front().map(|first| answer(first.request_id, refusal)));
+    /// Refuses the changes that have waited too long.
+    pub fn advance(&mut self, now_us: u64, effects: &mut Vec<Effect>) {
+        while self.waiting.front().is_some_and(|first| now_us >= first.until_us) {
+            effects.extend(self.waiting.pop_front().map(|first| answer(first.request_id, Answer::NoLeader)));
         }
     }
 

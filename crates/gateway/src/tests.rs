@@ -42,7 +42,7 @@ fn response(term: u64) -> TapResponse {
         is_fit: true,
         takes_commands: true,
         has_older_member: false,
-        leader: Some(Leader { term, id: 1, address: "n:1".into(), gives_receipts: true }),
+        leader: Some(Leader { term, id: 1, address: "n:1".into() }),
         members: (1..=3).map(member).collect(),
         ..Outline::default()
     };

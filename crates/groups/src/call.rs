@@ -37,8 +37,7 @@ impl Action {
     }
 }
 
-/// How the error of a step ends while its group is suspended. Callers match this text, because release 0.3 has no error
-/// code for a suspended group.
+/// How the error of a step ends while its group is suspended. Release 0.6.0 matches this text.
 const SUSPENDED: &str = "was restored, and waits for RAFT.GROUP RESUME";
 const UNFORMED: &str = "is not formed yet, and waits for RAFT.GROUP FORM";
 

@@ -15,9 +15,9 @@ impl GroupMetadata {
     pub const MODULE: &str = "module";
     pub const LIBRARY: &str = "library";
     pub const FUNCTION: &str = "function";
-    /// The name of a library and the SHA-256 of its code. Releases up to 0.4 do not report it.
+    /// The name of a library and the SHA-256 of its code.
     pub const CODE: &str = "code";
-    /// The name and the value of a setting that `settings.rs` lists. Releases up to 0.4 do not report it.
+    /// The name and the value of a setting that `settings.rs` lists.
     pub const SETTING: &str = "setting";
     /// A setting that bounds the length of a word: its name and its value.
     pub const LIMIT: &str = "limit";

@@ -15,7 +15,7 @@ pub enum Record<'r> {
         form: Form,
         value: &'r [u8],
     },
-    /// What has happened to a key behind the fence. Release 0.3 does not know this record.
+    /// What has happened to a key behind the fence.
     ImplicitDeletion(&'r [u8], ImplicitDeletion),
     /// Of the table of `RAFT.ONCE`.
     Once {

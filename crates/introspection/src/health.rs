@@ -121,8 +121,8 @@ pub fn no_leader(status: &Status) -> String {
     format!("no leader is heard{rest}")
 }
 
-/// A voter that this node hears and cannot answer, so that the two are no part of a majority together. A leader of an
-/// earlier release does not say whether it hears this node, but the link to it must be up.
+/// A voter that this node hears and cannot answer, so that the two are no part of a majority together. A leader whose
+/// link is down counts at once.
 fn unreached(status: &Status) -> Option<&MemberStatus> {
     let leader = status.leader().filter(|leader| leader.connection == Connection::Disconnected);
     leader.or_else(|| status.members.iter().find(|member| member.voting && member.is_one_way))

@@ -14,8 +14,6 @@ use redisraft_text::number;
 use sha2::{Digest, Sha256};
 
 pub const COMMAND: &str = "RAFT.TAP";
-/// Members of this version of the peer protocol can be tapped.
-pub const SINCE_VERSION: u32 = 4;
 /// A member keeps no question for longer.
 pub const MAX_WAIT_US: u64 = 60_000_000;
 /// The maximum length of a shared setting.
@@ -39,7 +37,7 @@ impl Listens {
     }
 }
 
-/// What the clients of a gateway want to know of writes. Release 0.4 neither sends nor reads this.
+/// What the clients of a gateway want to know of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interest {
     /// The keys that change, for `CLIENT TRACKING`.
@@ -73,8 +71,6 @@ pub struct Question {
     pub confirms: bool,
     /// It is answered after this time, even if there is nothing new.
     pub wait_us: u64,
-    /// The answer may hold only the users and settings that have changed. Release 0.4 neither sends nor reads this.
-    pub takes_partial_users: bool,
     /// A question that `confirms` carries the gateway's current interest. If an earlier question from the same `origin`
     /// is waiting and does not cover that interest, its wait ends. With `keys`, the confirming answer has the entry
     /// after the read index as its `next`.
@@ -146,7 +142,7 @@ impl Question {
             self.listens as u64,
             self.confirms.into(),
             self.wait_us,
-            self.takes_partial_users.into(),
+            1, // without this, a member of release 0.6.0 sends all users at each change
             keys.into(),
             classes.map_or(0, |classes| u64::from(classes.0) + 1),
             awaits_record.into(),
@@ -156,7 +152,6 @@ impl Question {
 
     pub fn decode(arguments: &[&[u8]]) -> Option<Question> {
         let at = |position: usize| number::<u64>(arguments.get(position)?);
-        let is_set = |position| at(position).is_some_and(|flag| flag != 0);
         Some(Question {
             origin: at(0)?,
             next: at(1)?,
@@ -166,11 +161,10 @@ impl Question {
                 [at(4)?.min(2) as usize],
             confirms: at(5)? != 0,
             wait_us: at(6)?.min(MAX_WAIT_US),
-            takes_partial_users: is_set(7),
             interest: Interest {
-                keys: is_set(8),
-                classes: at(9).and_then(|number| number.checked_sub(1)).map(|bits| Classes(bits as u32)),
-                awaits_record: is_set(10),
+                keys: at(8)? != 0,
+                classes: at(9)?.checked_sub(1).map(|bits| Classes(bits as u32)),
+                awaits_record: at(10)? != 0,
             },
         })
     }
@@ -181,7 +175,6 @@ pub struct Leader {
     pub term: Term,
     pub id: NodeId,
     pub address: String,
-    pub gives_receipts: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -189,7 +182,7 @@ pub struct Member {
     pub id: NodeId,
     pub address: String,
     pub has_failed: bool,
-    /// It has a dataset, and a release that can be tapped.
+    /// It has a dataset.
     pub is_suitable: bool,
 }
 
@@ -291,7 +284,7 @@ pub struct TapResponse {
     pub heard: Vec<Heard>,
     /// What those entries say about the commands of the question's `origin`.
     pub logged: Vec<Logged>,
-    /// `None` from a witness, and from a member of release 0.4.
+    /// `None` from a witness.
     pub server: Option<ServerDescription>,
 }
 
@@ -326,8 +319,9 @@ impl TapResponse {
         {
             line(&mut out, name, &[], &[]);
         }
-        if let Some(Leader { term, id, address, gives_receipts }) = &outline.leader {
-            line(&mut out, "LEADER", &[*term, *id, (*gives_receipts).into()], &[address.as_bytes()]);
+        if let Some(Leader { term, id, address }) = &outline.leader {
+            // Without the third number, a gateway of release 0.6.0 asks for no receipts.
+            line(&mut out, "LEADER", &[*term, *id, 1], &[address.as_bytes()]);
         }
         for Member { id, address, has_failed, is_suitable } in &outline.members {
             let numbers = [*id, (*has_failed).into(), (*is_suitable).into()];
@@ -392,7 +386,7 @@ impl TapResponse {
                 b"CURRENT" => response.is_current = true,
                 b"LEADER" => {
                     let (term, id) = (line.number(1)?, line.number(2)?);
-                    outline.leader = Some(Leader { term, id, gives_receipts: flag(3)?, address: text(4)? });
+                    outline.leader = Some(Leader { term, id, address: text(4)? });
                 }
                 b"MEMBER" => outline.members.push(Member {
                     id: line.number(1)?,
@@ -469,23 +463,19 @@ mod tests {
             listens: Listens::Messages,
             confirms: false,
             wait_us: 5,
-            takes_partial_users: true,
             interest: Interest { keys: true, classes: Some(Classes::NONE), awaits_record: true },
         };
         let words = question.encode();
         let words: Vec<&[u8]> = words.iter().map(String::as_bytes).chain([&b"later"[..]]).collect();
         assert_eq!(Question::decode(&words), Some(question));
-        let of_0_4 = Question { takes_partial_users: false, interest: Interest::default(), ..question };
-        assert_eq!(Question::decode(&words[..7]), Some(of_0_4));
-        assert_eq!(Question::decode(&words[..6]), None);
+        assert_eq!(Question::decode(&words[..10]), None);
 
         let outline = Outline {
             cluster_id: "c".repeat(32),
             history: 7,
             id: 2,
             is_fit: true,
-            tells_writes: true,
-            leader: Some(Leader { term: 3, id: 1, address: "a:1".into(), gives_receipts: true }),
+            leader: Some(Leader { term: 3, id: 1, address: "a:1".into() }),
             members: vec![Member { id: 1, address: "a:1".into(), has_failed: false, is_suitable: true }],
             ..Outline::default()
         };

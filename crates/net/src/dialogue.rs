@@ -2,8 +2,8 @@
 
 use crate::frame::FrameParser;
 use crate::handshake::{
-    self, Caller, FIRST_VERSION, INCARNATIONS_VERSION, Incarnation, NO_INCARNATION, OLDEST_VERSION,
-    PROTOCOL_VERSION, PeerIdentity, Side, TOO_OLD, Transcript,
+    self, Caller, HELLO_FORM, Incarnation, NO_INCARNATION, OLDEST_VERSION, PROTOCOL_VERSION, PeerIdentity,
+    Side, TOO_OLD, Transcript,
 };
 use crate::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use crate::send_queue::SendQueue;
@@ -19,8 +19,6 @@ use std::time::Instant;
 pub(super) const TLS_ONLY: &str = "ERR TLS only";
 /// The answer to a node that dials this one before it has a log, as happens while it joins.
 pub(super) const NO_CLUSTER: &str = "no cluster: this node is not a member of one yet";
-/// The answer to a hello with the acceptor's own id in a version without incarnations. The dialler matches on it.
-pub(super) const WRONG_ID: &str = "wrong node id: it is 0 or this node's own";
 /// The start of the error for a process that is turned away. The dialler matches on it.
 pub(super) const DUPLICATE_ID: &str = "duplicate id: ";
 pub(super) const WRONG_CLUSTER: &str = "wrong cluster: this node is a member of another one";
@@ -35,7 +33,7 @@ pub(super) struct Dialogue {
     pub tls_only: bool,
     /// See [`Links::refuse_release`](crate::Links::refuse_release).
     pub too_old: Vec<Caller>,
-    /// The protocol version: the first one, until the other side names a higher one.
+    /// The protocol version: 0 until the other side has named its own.
     version: u32,
     own_incarnation: Incarnation,
     /// The parser for commands before authentication, and their length so far.
@@ -75,13 +73,12 @@ impl Dialogue {
     pub fn new(deadline: Instant, own_incarnation: Incarnation) -> Dialogue {
         let (greetings, frames) = (CommandParser::default(), FrameParser::default());
         let stage = HandshakeStage::AwaitHello { deadline };
-        let version = FIRST_VERSION;
         Dialogue {
             stage,
             binding: None,
             tls_only: false,
             too_old: Vec::new(),
-            version,
+            version: 0,
             own_incarnation,
             greetings,
             greeted_bytes: 0,
@@ -218,8 +215,11 @@ fn hello(
     deadline: Instant,
 ) -> Greeted {
     // Checked before the number of arguments: another version may have another number.
-    if args.first().is_some_and(|&version| version != FIRST_VERSION.to_string().as_bytes()) {
-        return Err((Rejection::WrongVersion, "wrong protocol version: this node speaks version 1"));
+    if args.first().is_some_and(|&version| version != HELLO_FORM.as_bytes()) {
+        return Err((
+            Rejection::WrongVersion,
+            "wrong protocol version: this node knows only the hello of form 1",
+        ));
     }
     let [_, cluster, id, target, nonce] = args else {
         return Err((Rejection::Protocol, "wrong number of arguments"));
@@ -238,9 +238,9 @@ fn hello(
     if target != identity.node_id {
         return Err((Rejection::WrongTarget, WRONG_TARGET));
     }
-    // A process at a new address asks under its own id who is at the old one. Only incarnations tell the two apart.
-    if (id == identity.node_id && version < INCARNATIONS_VERSION) || id == 0 {
-        return Err((Rejection::WrongId, WRONG_ID));
+    // The node's own id is allowed: a process at a new address asks under that id who is at the old one.
+    if id == 0 {
+        return Err((Rejection::WrongId, "wrong node id: it is 0"));
     }
     if version < OLDEST_VERSION {
         return Err((Rejection::WrongVersion, TOO_OLD));
@@ -265,11 +265,11 @@ fn hello(
     Ok((HandshakeStage::AwaitProof { transcript, deadline }, answer))
 }
 
-/// `AUTH-RAFT <proof> [<incarnation>]`.
+/// `AUTH-RAFT <proof> <incarnation>`.
 fn proof(args: &[&[u8]], identity: &PeerIdentity, transcript: &Transcript, too_old: &[Caller]) -> Greeted {
-    let [proof, rest @ ..] = args else { return Err((Rejection::Protocol, "wrong number of arguments")) };
-    let Some(incarnation) = handshake::incarnation_in(transcript.version, rest) else {
-        return Err((Rejection::Protocol, "wrong number of arguments, or an invalid incarnation"));
+    let [proof, incarnation] = args else { return Err((Rejection::Protocol, "wrong number of arguments")) };
+    let Some(incarnation) = handshake::incarnation_in(incarnation) else {
+        return Err((Rejection::Protocol, "an invalid incarnation"));
     };
     let transcript = Transcript { dialler_incarnation: incarnation, ..*transcript };
     if !transcript.verify(identity, Side::Dial, proof) {

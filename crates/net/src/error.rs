@@ -29,7 +29,7 @@ pub enum Rejection {
     WrongCluster,
     /// The hello is meant for another node, which had this address before.
     WrongTarget,
-    /// Node id 0, or this node's own.
+    /// Node id 0.
     WrongId,
     /// The proof does not come from the cluster's secret.
     Authentication,

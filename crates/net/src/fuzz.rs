@@ -1,7 +1,7 @@
 //! Entry points for the targets of `fuzz/`: the protocol of each link, without its socket.
 
 use crate::dialogue::{Dialogue, Fate, HandshakeStage};
-use crate::handshake::{Caller, FIRST_VERSION, Incarnation, fresh_nonce, hello};
+use crate::handshake::{Caller, Incarnation, fresh_nonce, hello};
 use crate::peer::{HandshakeAnswer, HandshakeStep, answer};
 use crate::send_queue::SendQueue;
 use crate::{CaptureRequest, Event, Frame, OutFrame, PeerIdentity, capture, feed, frame};
@@ -92,7 +92,7 @@ impl Dialled {
             Dialled {
                 identity,
                 target,
-                step: Some(HandshakeStep::AwaitProof { nonce, version: FIRST_VERSION }),
+                step: Some(HandshakeStep::AwaitProof { nonce, version: 0 }),
                 ends: Ends::default(),
             },
             hello,

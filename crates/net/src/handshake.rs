@@ -3,19 +3,18 @@
 //! ```text
 //!   dialler                                                       acceptor
 //!   PING <highest version>                                         ->
-//!                                     <-  +PONG <highest version>         (+PONG alone: version 1)
+//!                                     <-  +PONG <highest version>
 //!   HELLO-RAFT 1 <cluster> <own id> <target id> <nonce d>  ->
 //!                                     <-  *3 <nonce a> <HMAC(secret, "accept" | transcript)> <incarnation>
 //!   AUTH-RAFT <HMAC(secret, "dial" | transcript)> <incarnation>    ->
 //!                                     <-  +OK                             (from here on: frames)
 //! ```
 //!
-//! **Versions.** Both sides speak the lower of their highest versions. A node of version 1 refuses a hello of any other
-//! version, but answers a `PING` with any argument. So the version travels in the `PING`, and the hello never changes.
-//! The dialler sends both at once, which saves a round trip.
+//! **Versions.** Both sides speak the lower of their highest versions. The version travels in the `PING`, and the hello
+//! never changes. The dialler sends both at once, which saves a round trip.
 //!
-//! **Incarnations.** Cluster id, node id and secret are in the log's directory, so a copy of that proves them too. Since
-//! version 3 each side also names its process. Earlier versions leave that word out.
+//! **Incarnations.** Cluster id, node id and secret are in the log's directory, so a copy of that proves them too. So each
+//! side also names its process.
 //!
 //! The transcript holds the protocol version, both nonces, both ids, the incarnations that have been named, the cluster
 //! id and, under TLS, the session's channel binding. A man in the middle has two sessions, and no proof is valid in
@@ -26,34 +25,27 @@ use crate::tls::Binding;
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_resp::encode_command;
 use redisraft_storage::limits::{CLUSTER_ID_BYTES, Secret};
-use redisraft_text::{from_hex, hex};
+use redisraft_text::{from_hex, hex, number};
 use sha2::Sha256;
 use std::io;
 
 /// The highest version of the peer protocol that this node speaks. A version defines the kinds of frames and their
 /// forms. A link uses the lower version of its two sides.
-///
-/// * 1: all up to the release that introduced `PING <version>`.
-/// * 2: nodes report their metadata to each other (`redisraft_node::peers::metadata`).
-/// * 3: the handshake names incarnations, and nodes report their presence (`redisraft_node::membership::identity`).
-///   They also compare the values of other modules, and rotate the secret.
-/// * 4 and 5: the kinds of frames that `redisraft_node::frames::kinds` lists for each.
+/// `redisraft_node::frames::kinds` lists the kinds of each. Each minor release raises it.
 pub const PROTOCOL_VERSION: u32 = 5;
 /// The version of the last release, which is the lowest that this node speaks.
 pub const OLDEST_VERSION: u32 = 4;
 /// The refusal of an older node or gateway. Either side may show it, so it names neither.
 pub const TOO_OLD: &str = "a release before 0.6.0 cannot work beside a release after 0.6.0: upgrade through 0.6.0, or with all nodes stopped";
-/// The first version whose handshake names incarnations.
-pub const INCARNATIONS_VERSION: u32 = 3;
-/// The version that every node speaks, and the form of the hello.
-pub const FIRST_VERSION: u32 = 1;
+/// The first argument of the hello, which names its form.
+pub(super) const HELLO_FORM: &str = "1";
 pub(super) const HELLO: &[u8] = b"HELLO-RAFT";
 pub(super) const AUTH: &[u8] = b"AUTH-RAFT";
 const NONCE_BYTES: usize = 16;
 
 /// A random number that tells one process from all others, also from those with the same node id.
 pub type Incarnation = u64;
-/// Stands for the incarnation of a peer whose version names none. No process draws it.
+/// Stands for an incarnation that is not known. No process draws it.
 pub const NO_INCARNATION: Incarnation = 0;
 
 /// The authenticated process that has dialled this node.
@@ -134,14 +126,13 @@ impl Transcript {
         hex(&self.mac(identity, &identity.secret, side).finalize().into_bytes())
     }
 
-    /// The words with which `side` proves itself: the proof and, if the version has it, the incarnation.
-    pub fn credentials(&self, identity: &PeerIdentity, side: Side) -> Vec<String> {
+    /// The words with which `side` proves itself: the proof and the incarnation.
+    pub fn credentials(&self, identity: &PeerIdentity, side: Side) -> [String; 2] {
         let incarnation = match side {
             Side::Accept => self.acceptor_incarnation,
             Side::Dial => self.dialler_incarnation,
         };
-        let named = (self.version >= INCARNATIONS_VERSION).then(|| incarnation.to_string());
-        [self.proof(identity, side)].into_iter().chain(named).collect()
+        [self.proof(identity, side), incarnation.to_string()]
     }
 
     /// Whether `proof` is the one of `side`; takes the same time for every wrong one.
@@ -162,11 +153,9 @@ impl Transcript {
         mac.update(&self.acceptor_nonce);
         mac.update(&self.dialler_id.to_le_bytes());
         mac.update(&self.acceptor_id.to_le_bytes());
-        if self.version >= INCARNATIONS_VERSION {
-            mac.update(&self.acceptor_incarnation.to_le_bytes());
-            if side == Side::Dial {
-                mac.update(&self.dialler_incarnation.to_le_bytes());
-            }
+        mac.update(&self.acceptor_incarnation.to_le_bytes());
+        if side == Side::Dial {
+            mac.update(&self.dialler_incarnation.to_le_bytes());
         }
         mac.update(identity.cluster_id.as_bytes());
         mac.update(self.binding.as_ref().map_or(&[], |binding| binding.as_slice()));
@@ -176,33 +165,24 @@ impl Transcript {
 
 /// The version that is spoken with a node whose highest one is `theirs`.
 pub(super) fn common_version(theirs: u32) -> u32 {
-    theirs.clamp(FIRST_VERSION, PROTOCOL_VERSION)
+    theirs.min(PROTOCOL_VERSION)
 }
 
-/// Reads the words that follow a proof in `version`. Returns `None` if they are not what that version sends.
-pub(super) fn incarnation_in<W: AsRef<[u8]>>(version: u32, words: &[W]) -> Option<Incarnation> {
-    match (version >= INCARNATIONS_VERSION, words) {
-        (false, []) => Some(NO_INCARNATION),
-        (true, [word]) => {
-            let incarnation: Incarnation = std::str::from_utf8(word.as_ref()).ok()?.parse().ok()?;
-            (incarnation != NO_INCARNATION).then_some(incarnation)
-        }
-        _ => None,
-    }
+pub(super) fn incarnation_in(word: &[u8]) -> Option<Incarnation> {
+    number(word).filter(|incarnation| *incarnation != NO_INCARNATION)
 }
 
 /// The dialler's first bytes: `PING` and the hello.
 pub(super) fn hello(identity: &PeerIdentity, target: u64, nonce: &Nonce) -> Vec<u8> {
     let mut out = Vec::new();
     encode_command(&mut out, &[b"PING", PROTOCOL_VERSION.to_string().as_bytes()]);
-    let numbers = [FIRST_VERSION.to_string(), identity.node_id.to_string(), target.to_string()];
-    let [version, own, target] = &numbers;
+    let (own, target) = (identity.node_id.to_string(), target.to_string());
     let nonce = hex(nonce);
     encode_command(
         &mut out,
         &[
             HELLO,
-            version.as_bytes(),
+            HELLO_FORM.as_bytes(),
             identity.cluster_id.as_bytes(),
             own.as_bytes(),
             target.as_bytes(),
@@ -223,7 +203,7 @@ mod tests {
     #[test]
     fn every_part_of_the_transcript_is_bound() {
         let base = Transcript {
-            version: INCARNATIONS_VERSION,
+            version: PROTOCOL_VERSION,
             dialler_nonce: [1; 16],
             acceptor_nonce: [2; 16],
             dialler_id: 1,
@@ -243,7 +223,7 @@ mod tests {
             ..base
         };
         for other in [
-            Transcript { version: 2, ..base },
+            Transcript { version: OLDEST_VERSION, ..base },
             Transcript { dialler_nonce: [3; 16], ..base },
             Transcript { acceptor_nonce: [3; 16], ..base },
             Transcript { dialler_id: 3, ..base },
@@ -261,69 +241,6 @@ mod tests {
         assert!(!base.verify(&other_cluster, Side::Dial, proof.as_bytes()));
         assert!(!base.verify(&identity(), Side::Dial, &proof.as_bytes()[..62]));
         assert!(!base.verify(&identity(), Side::Dial, b""));
-    }
-
-    /// A handshake between servers of a released version, as it was recorded; the secret is that of their cluster.
-    fn check_recording(dialler: &str, acceptor: &str, secret: &str) {
-        let (dialler, acceptor, version) = match acceptor.strip_prefix("+PONG ") {
-            Some(rest) => {
-                let (version, acceptor) = rest.split_once("\r\n").expect("a line");
-                (&dialler[dialler.find("*6").expect("a hello")..], acceptor, version.parse().expect(version))
-            }
-            None => (dialler, acceptor, FIRST_VERSION),
-        };
-        let [said, answered] = [dialler, acceptor].map(|text| text.split("\r\n").collect::<Vec<_>>());
-        let number = |word: &str| word.parse::<u64>().expect(word);
-        let identity = PeerIdentity {
-            cluster_id: said[6].into(),
-            node_id: number(said[8]),
-            secret: from_hex(secret.trim().as_bytes()).expect("a secret"),
-            other_secret: None,
-        };
-        let transcript = Transcript {
-            version,
-            dialler_nonce: from_hex(said[12].as_bytes()).expect("a nonce"),
-            acceptor_nonce: from_hex(answered[2].as_bytes()).expect("a nonce"),
-            dialler_id: identity.node_id,
-            acceptor_id: number(said[10]),
-            dialler_incarnation: NO_INCARNATION,
-            acceptor_incarnation: NO_INCARNATION,
-            binding: None,
-        };
-        assert!(transcript.verify(&identity, Side::Accept, answered[4].as_bytes()));
-        assert_eq!(transcript.proof(&identity, Side::Dial), said[17]);
-        let own =
-            String::from_utf8(hello(&identity, transcript.acceptor_id, &transcript.dialler_nonce)).unwrap();
-        let (ping, hello) = own.split_at(own.find("*6").expect("a hello"));
-        assert!(ping.contains("PING") && dialler.starts_with(hello), "{own:?}");
-    }
-
-    #[test]
-    fn handshakes_of_released_versions_are_spoken() {
-        macro_rules! recording {
-            ($version:literal, $name:literal) => {
-                include_str!(concat!("../../../tests/fixtures/released/", $version, "/", $name))
-            };
-        }
-        check_recording(
-            recording!("0.1.0", "handshake-dialler"),
-            recording!("0.1.0", "handshake-acceptor"),
-            recording!("0.1.0", "secret"),
-        );
-        check_recording(
-            recording!("0.2.0", "handshake-dialler"),
-            recording!("0.2.0", "handshake-acceptor"),
-            recording!("0.2.0", "secret"),
-        );
-    }
-
-    #[test]
-    fn an_incarnation_is_named_exactly_in_the_versions_that_have_it() {
-        assert_eq!(incarnation_in::<&str>(2, &[]), Some(NO_INCARNATION));
-        assert_eq!(incarnation_in(3, &["7"]), Some(7));
-        for (version, words) in [(2, &["7"][..]), (3, &[]), (3, &["0"]), (3, &["x"]), (3, &["7", "7"])] {
-            assert_eq!(incarnation_in(version, words), None, "{version} {words:?}");
-        }
     }
 
     #[test]

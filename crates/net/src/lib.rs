@@ -76,9 +76,7 @@ pub use forwarding::{
 };
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{Caller, Incarnation, PeerIdentity, is_cluster_id};
-pub use handshake::{
-    FIRST_VERSION, INCARNATIONS_VERSION, NO_INCARNATION, OLDEST_VERSION, PROTOCOL_VERSION, TOO_OLD,
-};
+pub use handshake::{NO_INCARNATION, OLDEST_VERSION, PROTOCOL_VERSION, TOO_OLD};
 pub use links::{LinkConfig, Links};
 pub use listener::{bound, listen, listen_nonblocking};
 pub use probe::{Entrance, Probe};

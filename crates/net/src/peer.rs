@@ -1,9 +1,9 @@
 //! The outgoing link to one peer: connect, authenticate, send, and reconnect after a break.
 
 use crate::dial_fault::{NAME_FAILED, NAME_TIMED_OUT, UNKNOWN_SECRET};
-use crate::dialogue::{DUPLICATE_ID, NO_CLUSTER, TLS_ONLY, WRONG_ID};
+use crate::dialogue::{DUPLICATE_ID, NO_CLUSTER, TLS_ONLY};
 use crate::handshake::{
-    self, Caller, FIRST_VERSION, Incarnation, Nonce, OLDEST_VERSION, PeerIdentity, Side, TOO_OLD, Transcript,
+    self, Caller, Incarnation, Nonce, OLDEST_VERSION, PeerIdentity, Side, TOO_OLD, Transcript,
 };
 use crate::limits::{MAX_QUICK_REDIALS, MAX_RECONNECT_INTERVAL_MS};
 use crate::reactor::{Class, Reactor, Readiness};
@@ -364,7 +364,7 @@ impl Peer {
                     }
                     socket.output.push_slice(&handshake::hello(context.identity, self.id, &nonce));
                     socket.flush(context.reactor)?;
-                    Ok(HandshakeStep::AwaitProof { nonce, version: FIRST_VERSION })
+                    Ok(HandshakeStep::AwaitProof { nonce, version: 0 })
                 });
                 match greeting {
                     Ok(step) => self.state = State::Greeting { socket, address, others, step, deadline },
@@ -515,11 +515,6 @@ impl Peer {
             }
             DialFailure::Rejected(reason) => {
                 self.stats.rejected += 1;
-                // Cluster and target were checked first, so this is a process of an earlier version with our id.
-                if self.id == context.identity.node_id && reason.contains(WRONG_ID) {
-                    let reason = format!("the other one answers at {}", self.address);
-                    context.reactor.events.push(Event::TurnedAway { by: self.id, reason });
-                }
                 reason
             }
             DialFailure::Unreachable(reason) => reason,
@@ -578,8 +573,7 @@ pub(super) fn answer(
     match (step, reply) {
         (_, Reply::Error(text)) => Err(text),
         (HandshakeStep::AwaitProof { nonce, .. }, Reply::Status(text)) if text.starts_with("PONG") => {
-            let highest =
-                text.strip_prefix("PONG ").map_or(Some(FIRST_VERSION), |version| version.parse().ok());
+            let highest = text.strip_prefix("PONG ").map_or(Some(0), |version| version.parse().ok());
             let version = handshake::common_version(highest.ok_or("an invalid protocol version")?);
             if version < OLDEST_VERSION {
                 return Err(TOO_OLD.into());
@@ -591,11 +585,11 @@ pub(super) fn answer(
         {
             let words = parts.iter().map(|part| if let Reply::Bulk(word) = part { Some(word) } else { None });
             let words: Vec<_> = words.collect::<Option<_>>().unwrap_or_default();
-            let [nonce, proof, rest @ ..] = &words[..] else {
+            let [nonce, proof, incarnation] = &words[..] else {
                 return Err("an unexpected answer to the hello".into());
             };
             let incarnation =
-                handshake::incarnation_in(*version, rest).ok_or("an unexpected answer to the hello")?;
+                handshake::incarnation_in(incarnation).ok_or("an unexpected answer to the hello")?;
             let acceptor_nonce = from_hex(nonce).ok_or("an invalid nonce")?;
             let transcript = Transcript {
                 version: *version,

@@ -328,7 +328,8 @@ impl Node {
     }
 
     pub fn on_peer_up<W: World>(&mut self, world: &mut W, peer: NodeId) -> Result<(), Fatal> {
-        if !self.may_use_link(world, peer) {
+        if peer == self.id {
+            self.on_former_address_up(world);
             return Ok(());
         }
         self.send_presence(world, peer);

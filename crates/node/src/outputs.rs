@@ -52,7 +52,7 @@ impl Node {
                 self.report_now(world);
             }
             Output::SnapshotNeeded { to } => self.snapshots.transfers.snapshot_needed(to),
-            Output::LearnerReady { id } => self.learner_ready(world, id),
+            Output::LearnerReady { id } => self.learner_ready(id),
             Output::ProposalRefused { reason } => self.refused = Some(reason),
             Output::TransferFailed => self.transfer_failed(world),
         }

@@ -10,7 +10,7 @@ use redisraft_model::bridge::Bridge;
 use redisraft_model::dataset::failures::Note;
 use redisraft_model::server::version::Server;
 use redisraft_model::settings::DEFAULT_LOG_BYTES;
-use redisraft_net::{Caller, FIRST_VERSION, Incarnation, PROTOCOL_VERSION};
+use redisraft_net::{Caller, Incarnation, OLDEST_VERSION, PROTOCOL_VERSION};
 use redisraft_storage::log::{CorruptEntry, Entry, Erasure, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 
@@ -18,7 +18,7 @@ use redisraft_storage::snapshot::Job;
 pub trait World {
     /// Monotonic microseconds.
     fn now_us(&self) -> u64;
-    /// Milliseconds since 1970, for timestamps. With `None` a leader logs none, like one of release 0.1.
+    /// Milliseconds since 1970, for timestamps. With `None` a leader logs none.
     fn wall_clock_ms(&self) -> Option<u64> {
         None
     }
@@ -43,16 +43,12 @@ pub trait World {
     fn peer_version(&self, _peer: NodeId) -> u32 {
         PROTOCOL_VERSION
     }
-    /// Whether `peer` takes turns with its forks, and tolerates the pauses that this node announces.
-    fn knows_forks(&self, peer: NodeId) -> bool {
-        self.peer_version(peer) >= kinds::Fork::Ask.since()
-    }
     /// Queues a frame; it may be lost.
     fn send_encoded(&mut self, to: NodeId, frame: Encoded);
     /// Encodes and queues a frame, unless its kind is newer than the protocol version spoken with `to`.
     fn send(&mut self, to: NodeId, frame: Frame) {
         let frame = frame.encode();
-        if kinds::is_known_in(frame.kind, FIRST_VERSION)
+        if kinds::is_known_in(frame.kind, OLDEST_VERSION)
             || kinds::is_known_in(frame.kind, self.peer_version(to))
         {
             self.send_encoded(to, frame);

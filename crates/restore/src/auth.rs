@@ -22,8 +22,6 @@ use std::collections::HashMap;
 use std::ffi::CStr;
 
 pub const OWN: &str = "ERR RAFT.RESTORING is for the nodes of this cluster";
-/// Every release gives this error if it gets an unknown step before the restore is confirmed.
-pub const UNCONFIRMED: &str = "this step needs a restore that is confirmed";
 
 /// No ACL user has a blank in its name.
 pub fn forwarded_session() -> ForwardedSession {
@@ -176,7 +174,7 @@ fn check(claim: &Claim, step: Option<&Step>, node: &Situation) -> Result<(), Str
         _ => claim.is_confirmed,
     };
     if !is_of_job {
-        return Err(format!("ERR {UNCONFIRMED}"));
+        return Err("ERR this step needs a restore that is confirmed".into());
     }
     // A restore whose user has lost the right must still be abandoned.
     let is_end = matches!(step, Some(Step::End { .. }));

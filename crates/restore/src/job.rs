@@ -350,11 +350,6 @@ impl Job {
         let Some((until, log)) = wish.until.zip(log) else { return Ok((past, None)) };
         let start =
             past.cut.ok_or("that moment is of an earlier cluster with this id: leave KEEP-LATER out")?;
-        // A leader of an earlier release refuses this step.
-        self.insist(
-            &mut self.leader(),
-            &Step::Names { database: 0, cursor: 0, scope: Scope::Matching(b"") },
-        )?;
         self.report("The writes since the mistake are being read.");
         let mistake = Mistake::new(start, until, past.pattern.as_deref());
         Ok((past, Some(KeepLater::begin(node, &local.backups, log, mistake, check)?.into())))

@@ -2,11 +2,11 @@
 //!
 //! `auth.rs` is its other end.
 
-use crate::auth::{Claim, UNCONFIRMED, forwarded_session};
+use crate::auth::{Claim, forwarded_session};
 use crate::job::Restorer;
 use crate::step::{NAME, Step};
 use redisraft_model::status::MemberStatus;
-use redisraft_net::client::{CallError, ErrorCode, LeaderClient, Login, Route, Timeouts, Transport};
+use redisraft_net::client::{CallError, LeaderClient, Login, Route, Timeouts, Transport};
 use redisraft_net::proof;
 use redisraft_resp::Reply;
 use redisraft_text::number;
@@ -90,18 +90,12 @@ impl Route for RestoreRoute<'_> {
         self.node.bridge.status().leader_id.is_none_or(|leader| leader == *id)
     }
 
-    fn refused(&self, (id, _): &Self::Node, reply: &str) -> CallError {
+    fn refused(&self, _: &Self::Node, reply: &str) -> CallError {
         let error = CallError::of_reply(reply);
         match error.code() {
-            Some(ErrorCode::UnknownCommand) => error.with_reason(format_args!(
-                "the leader, node {id}, runs an older release of the module: let this node lead, by RAFT.TRANSFER_LEADER {} there",
-                self.node.bridge.status().node_id
-            )),
-            _ if reply.ends_with(UNCONFIRMED) => error.with_reason(format_args!(
-                "the leader, node {id}, runs a release without KEEP-LATER: let this node lead, by RAFT.TRANSFER_LEADER {} there",
-                self.node.bridge.status().node_id
-            )),
-            Some(code) if error.is_transient() || code.lacks_rights() => error.with_context("the leader says"),
+            Some(code) if error.is_transient() || code.lacks_rights() => {
+                error.with_context("the leader says")
+            }
             _ => error,
         }
     }

@@ -34,7 +34,7 @@ impl Moved {
         self.arrived.union(&self.departed)
     }
 
-    /// Checks that a plan leaves out all moved slots. A plan from a node of release 0.4 leaves out no slot.
+    /// Checks that a plan leaves out all moved slots.
     pub fn check_left_out(&self, left_out: &Slots) -> Result<(), String> {
         match self.all().difference(left_out) {
             unplanned if unplanned.is_empty() => Ok(()),
@@ -45,8 +45,7 @@ impl Moved {
         }
     }
 
-    /// The encoding is empty if no slot has moved. A leader of release 0.4 always sends an empty reply, because it
-    /// refuses the restore if a slot has moved.
+    /// The encoding is empty if no slot has moved.
     pub fn encode(&self) -> Vec<u8> {
         match self.all().is_empty() {
             true => Vec::new(),

@@ -132,7 +132,7 @@ impl<'s> Step<'s> {
             }
             Step::End { id } => ("END", vec![id.as_bytes().into()]),
         };
-        // `left_out` is sent only if it has slots, because releases up to 0.4 reject the extra word.
+        // `left_out` is sent only if it has slots.
         let left_out = match self {
             Step::List { left_out, .. } | Step::Commit { left_out, .. } if !left_out.is_empty() => {
                 Some(left_out.to_string().into_bytes().into())
@@ -204,8 +204,6 @@ fn pairs<T: Copy>(items: &[T]) -> Option<Vec<[T; 2]>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft_resp::{effects, encode_command};
-    use std::collections::BTreeSet;
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
@@ -250,24 +248,5 @@ mod tests {
         {
             assert_eq!(Step::decode(&words(line)), None, "{line}");
         }
-    }
-
-    #[test]
-    fn requests_of_release_0_3_are_encoded_to_the_same_bytes() {
-        let recorded = [
-            &include_bytes!("../../../tests/fixtures/released/0.3.0/restore-dialler")[..],
-            include_bytes!("../../../tests/fixtures/released/0.3.0/users-dialler"),
-        ]
-        .concat();
-        let (mut walk, mut verbs) = (effects(&recorded), BTreeSet::new());
-        while let Some(request) = walk.step() {
-            let [NAME, words @ ..] = &request.arguments().collect::<Vec<_>>()[..] else { continue };
-            let (encoded, mut bytes) = (Step::decode(words).expect("a step").encode(), Vec::new());
-            let again: Vec<&[u8]> = [NAME].into_iter().chain(encoded.iter().map(|word| &word[..])).collect();
-            encode_command(&mut bytes, &again);
-            assert_eq!(bytes.escape_ascii().to_string(), request.bytes.escape_ascii().to_string());
-            verbs.insert(words[0]);
-        }
-        assert_eq!((verbs.len(), walk.rest()), (14, &b""[..]), "every step is recorded");
     }
 }

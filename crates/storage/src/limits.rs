@@ -11,8 +11,6 @@ pub type Secret = [u8; SECRET_BYTES];
 /// Files beside the log are written in chunks of this size, because an append waits for all earlier writes to the disk.
 /// With an append each 0.3 ms beside steady writes, p95 is 1.3 ms; with chunks of 8 MiB it is 19 to 40 ms.
 pub const DISK_CHUNK_BYTES: u64 = 256 << 10;
-/// The former name of [`DISK_CHUNK_BYTES`].
-pub const DISK_SLICE_BYTES: u64 = DISK_CHUNK_BYTES;
 /// Most node ids that a snapshot remembers as used.
 pub const MAX_USED_IDS: usize = 1 << 16;
 /// Most bytes of the shared users, which every snapshot holds.

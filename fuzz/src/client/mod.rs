@@ -78,7 +78,7 @@ fn members(words: &[&[u8]]) {
     assert!(!InitFrom::parse(&words).is_ok_and(|from| from.path.as_os_str().is_empty()));
     assert!(!Join::parse(&words).is_ok_and(|join| join.addresses.is_empty()));
     assert!(redisraft_admin::relocation::Relocate::parse(&words, "").is_err() || !words.is_empty());
-    assert!(Addition::parse(&words, Some(Invitation { lacks_tls: true, ..Invitation::default() })).is_err());
+    assert!(Addition::parse(&words, Some(Invitation { lacks_tls: true })).is_err());
     assert!(Addition::parse(&words, None).is_err() || words.len() >= 2);
 }
 

@@ -35,8 +35,6 @@ pub fn databases_replaced(ctx: &Ctx, state: &Admin, command: &str) {
     let author = client.and_then(|client| describe(state, client));
     let advice = if command == "SWAPDB" { "" } else { AFTER_FLUSH };
     author.iter().for_each(|author| log_once(command, &format!("{author}{advice}")));
-    // The author is left out while a member runs release 0.3, which would show it to the readers of `RAFT.CHANGES`.
-    let author = author.filter(|_| state.serving.bridge.status().leader_gives_receipts);
     marks::write_note(ctx.selected_database(), authors::NOTE, &[author.unwrap_or_default()]);
 }
 

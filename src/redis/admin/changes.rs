@@ -51,6 +51,8 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     }
     match tap::Question::decode(&arguments) {
         Some(question) => ask(ctx, state, words, |call| ToNode::Tap(call, question)),
+        // That is the length of a question of release 0.4.
+        None if arguments.len() == 7 => ctx.reply_error(&format!("ERR {}", redisraft_net::TOO_OLD)),
         None => ctx.reply_error("ERR RAFT.TAP is for gateways: programs read the log by RAFT.CHANGES"),
     }
 }

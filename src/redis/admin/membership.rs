@@ -191,10 +191,7 @@ pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 fn invitation(ctx: &Ctx, state: &Admin) -> Invitation {
-    Invitation {
-        needs_release_0_3: state.sharing.is_in_the_log() || state.serving.bridge.status().needs_groups,
-        lacks_tls: state.tls_enabled.get() && !api::talks_tls(ctx.client_id()),
-    }
+    Invitation { lacks_tls: state.tls_enabled.get() && !api::talks_tls(ctx.client_id()) }
 }
 
 /// `invitation` is `None` for `ADD`.

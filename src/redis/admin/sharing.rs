@@ -110,7 +110,7 @@ impl Sharing {
         self.survey.borrow_mut().start_over();
     }
 
-    /// Whether the log holds entries that earlier releases cannot read.
+    /// Whether the log holds users or settings.
     pub fn is_in_the_log(&self) -> bool {
         self.local.borrow().state().version > 0
     }

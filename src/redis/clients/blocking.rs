@@ -391,14 +391,6 @@ pub fn end_unserved(state: &'static Serving) {
     }
 }
 
-/// Sends back the forwarded commands that wait for a key and would have no receipt.
-pub fn recall(state: &'static Serving) {
-    let is_recalled =
-        |client: &u64| !state.blocking.was_served(*client) && state.forwarding.nodes.recall(*client);
-    let waiting: Vec<u64> = state.blocking.clients.borrow().keys().copied().collect();
-    waiting.into_iter().filter(is_recalled).for_each(|client| end_wait(state.context, client));
-}
-
 /// Redirects the clients that the server itself has blocked on keys, because the leadership is over.
 pub fn refuse_native(clients: &Clients, bridge: &Bridge) {
     for (client, (slot, _)) in clients.change_all(|client| client.blocked_on.take()) {

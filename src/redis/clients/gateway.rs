@@ -8,8 +8,7 @@ use crate::redis::sys::internals::notifications::{self, Notification};
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
 use redisraft_frontend::gate::Gate;
-use redisraft_frontend::gateways::hears_no_writes;
-use redisraft_frontend::gateways::notified::{Effect, Notified, View, Wish};
+use redisraft_frontend::gateways::notified::{Effect, Notified, View, needs_record};
 use redisraft_gateway::{Gateway, Wants};
 use redisraft_model::records::notifications::Classes;
 use redisraft_model::tap::{Heard, Interest, Listens};
@@ -61,8 +60,8 @@ impl Subscribers {
     /// The server is about to subscribe a client, or to turn its tracking on.
     pub fn note(&self, state: &Serving, command: &Filtered) {
         let (word, is_tracking) = (|at| command.word(at), command.has(0, "client"));
-        let wish = Wish::of(word);
-        if !self.finds_sender() && (is_tracking || wish.is_some()) {
+        let needs_record = needs_record(word);
+        if !self.finds_sender() && (is_tracking || needs_record) {
             // The client connected before the module was loaded, and can be identified only after it reconnects.
             timers::after(state.context, Duration::ZERO, |ctx| {
                 send_away::close_clients(
@@ -78,9 +77,9 @@ impl Subscribers {
             // A client that the filter cannot identify is recorded under id 0, and is never removed.
             self.wishes.borrow_mut().insert((Listens::of(word), client.unwrap_or(0)));
         }
-        if let Some((client, wish)) = client.zip(wish).filter(|(client, _)| symbols::is_logged_in(*client)) {
+        if let Some(client) = client.filter(|client| needs_record && symbols::is_logged_in(*client)) {
             let wait_us = module_settings::current().leader_wait_ms.max(MIN_WAIT_MS) * 1000;
-            let effect = self.notified.borrow_mut().subscribe(view(state), client, wish, wait_us);
+            let effect = self.notified.borrow_mut().subscribe(view(), client, wait_us);
             carry_out(effect);
         }
         self.tell_wants(state);
@@ -121,33 +120,19 @@ impl Subscribers {
     }
 
     /// Called from the server's cron.
-    pub fn look(&self, ctx: &Ctx, state: &Serving) {
-        let view = view(state);
-        let effects = self.notified.borrow_mut().look(view, has_left);
+    pub fn look(&self) {
+        let effects = self.notified.borrow_mut().look(view(), has_left);
         carry_out(effects);
-        if view.is_unsupported && self.told.get().interest.keys {
-            log::info!("closing the clients with CLIENT TRACKING: a member runs release 0.4");
-            send_away::close_clients(
-                ctx,
-                &['t'],
-                0,
-                "it has a cache, and a member cannot report changed keys",
-            );
-        }
     }
 
-    fn on_classes(&self, state: &Serving, classes: Classes) {
-        let effects = self.notified.borrow_mut().on_classes(view(state), classes);
+    fn on_classes(&self, classes: Classes) {
+        let effects = self.notified.borrow_mut().on_classes(view(), classes);
         carry_out(effects);
     }
 }
 
-fn view(state: &Serving) -> View {
-    View {
-        now_us: clock::now_us(),
-        configured: notifications::classes(),
-        is_unsupported: hears_no_writes(&state.bridge.status()),
-    }
+fn view() -> View {
+    View { now_us: clock::now_us(), configured: notifications::classes() }
 }
 
 fn has_left(client: u64) -> bool {
@@ -183,12 +168,12 @@ pub fn deliver(ctx: &Ctx, state: &Serving, all: Vec<Heard>) {
                 let notification = Notification { database: database as i32, event: &event, key: &key };
                 notifications::tell_clients_of(class, &notification)
             }
-            Heard::Classes(classes) => state.gateway.iter().for_each(|it| it.on_classes(state, classes)),
+            Heard::Classes(classes) => state.gateway.iter().for_each(|it| it.on_classes(classes)),
             Heard::Keys(keys) => keys.iter().for_each(|key| ctx.signal_modified(0, &OwnedStr::new(key))),
             Heard::AllKeys => symbols::invalidate_all_keys(),
             Heard::Gap => {
                 send_away::close_clients(ctx, &['P'], 0, super::listeners::MISSED_MESSAGES);
-                state.gateway.iter().for_each(|it| it.on_classes(state, Classes::NONE));
+                state.gateway.iter().for_each(|it| it.on_classes(Classes::NONE));
             }
         }
     }

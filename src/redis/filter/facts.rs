@@ -12,7 +12,7 @@ use crate::redis::sys::output;
 use redisraft_frontend::clients::Client;
 use redisraft_frontend::command_table::{Class, Known};
 use redisraft_frontend::dispatch::{self, Fact, local, refusals};
-use redisraft_frontend::gateways::{hears_no_writes, member_server};
+use redisraft_frontend::gateways::member_server;
 use redisraft_frontend::scripts;
 use redisraft_introspection::dataset;
 use redisraft_introspection::replication::changes_info;
@@ -49,7 +49,6 @@ pub fn is(
             refusals::Fact::HasLeft => state.slots.checker.has_left(),
             refusals::Fact::IsWitness => state.bridge.status().node_role.is_witness,
             refusals::Fact::IsGateway => state.gateway.is_some(),
-            refusals::Fact::HearsNoWrites => hears_no_writes(&state.bridge.status()),
             refusals::Fact::MembersLackDatabase(database) => {
                 member_server(&state.bridge.status()).is_some_and(|server| database >= server.databases)
             }

@@ -22,7 +22,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str], listing: Listing)
         let elsewhere = match outcome {
             Outcome::Reply(reply) => match parse_part(&reply) {
                 Ok(Some((Part::Bulk(lines), _))) => String::from_utf8_lossy(lines).into(),
-                // The leader is busy, has no room for a connection, or runs an earlier release.
+                // The leader is busy, or has no room for a connection.
                 _ => String::new(),
             },
             Outcome::Local => registry::lines_elsewhere(state, caller),

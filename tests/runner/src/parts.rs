@@ -96,7 +96,7 @@ pub const ALL: &[Part] = &[
     FORMAT,
     command("mutants-fit", 1, "tests/mutants/run.sh --check"),
     command("manual", 1, "scripts/manual.sh"),
-    command("old-module", 2, "scripts/checks/upgrade.sh --build 0.3.0").after(BUILD),
+    command("old-module", 2, "scripts/checks/upgrade.sh --build").after(BUILD),
     command("monitoring", 1, "scripts/checks/monitoring.sh --short").after(SERVERS),
     command("client-suites", 1, "scripts/checks/client-suites.sh redis-py/scripting").after(SERVERS),
     // These hold other people's programs to time limits, so they get more room.

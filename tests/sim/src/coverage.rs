@@ -239,7 +239,7 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
     ),
     (Feature::Memory, &["log in memory lost", "node in memory came back as another"]),
     (Feature::Replacing, &["disk lost", "empty node took the place of a lost one"]),
-    (Feature::Upgrade, &["process of a former release"]),
+    (Feature::Upgrade, &["process of the last release"]),
     (Feature::Eviction, &["eviction committed", "key evicted", "key evicted without a command"]),
     (
         Feature::Bootstrap,
@@ -373,7 +373,6 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
     (Feature::Redirects, &["client redirected"]),
     (Feature::Relocation, &["all members relocated", "relocation interrupted"]),
     (Feature::Gaps, &["member told of a gap"]),
-    (Feature::Delimiters, &["answer delimited"]),
     (Feature::Zones, &["forwarded reads endorsed", "leader paired with a follower"]),
     (
         Feature::Dumps,

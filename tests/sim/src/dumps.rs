@@ -131,9 +131,8 @@ impl Simulation {
             return;
         }
         self.flaws.written[host] += 1;
-        // Another node must be able to lead, and to send a snapshot. The simulator's former release takes no such request.
-        let has_peers =
-            ![Feature::NodeRoles, Feature::Memory, Feature::Upgrade].into_iter().any(|it| self.plan.has(it));
+        // Another node must be able to lead, and to send a snapshot.
+        let has_peers = ![Feature::NodeRoles, Feature::Memory].into_iter().any(|it| self.plan.has(it));
         let flaw = match self.flaws.random.below(3) {
             1 if has_peers && self.atlas_allows(host) => {
                 Flaw::Unchecked { host: host as u8, life: self.machines[host].life as u8 }

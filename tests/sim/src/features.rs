@@ -44,7 +44,7 @@ features! {
     Readonly, "readonly", 400, "clients that read at followers";
     Memory, "memory", 170, "nodes that keep their log in memory";
     Replacing, "replacing", 150, "empty nodes that replace members whose disks are lost";
-    Upgrade, "upgrade", 600, "nodes that begin with the first version of the peer protocol";
+    Upgrade, "upgrade", 600, "nodes that begin with the peer protocol of the last release";
     Servers, "servers", 400, "nodes that begin with an older server than others";
     Timestamps, "timestamps", 500, "timestamps in the log";
     Digests, "digests", 330, "nodes that compare their datasets";
@@ -55,7 +55,7 @@ features! {
     Restores, "restores", 400, "administrators who return the cluster to a past moment";
     Growth, "growth", 200, "logs that grow with their snapshots, and have a sparse index";
     Rollbacks, "rollbacks", 700, "deposed leaders that roll single keys back, and writes that link keys";
-    Forks, "forks", 600, "nodes that take turns with their forks, and announce those that freeze them";
+    Forks, "forks", 600, "forks that freeze their nodes";
     Gateways, "gateways", 1000, "gateways with clients and subscribers, which crash, are cut off and are cloned";
     Workers, "workers", 1000, "clients that push jobs, and wait for them with a blocking command";
     Timeouts, "timeouts", 1000, "clients that close and reconnect before a failover is over";
@@ -63,7 +63,6 @@ features! {
     Relocation, "relocation", 350, "members that all restart at new addresses, and one command that confirms those";
     Gaps, "gaps", 1000, "members that disconnect their subscribers when they skip messages";
     Mistakes, "mistakes", 600, "with restores: flushes, and restores that keep the writes after a mistake";
-    Delimiters, "delimiters", 750, "leaders that delimit their answers, in place of senders that count them";
     Defects, "defects", 300, "writes that fail or crash on the servers that are fed them";
     Zones, "zones", 300, "members and gateways in three zones, and clients that read at followers";
     Dumps, "dumps", 300, "servers that write dumps which they cannot load";
@@ -73,7 +72,6 @@ features! {
 const EXCLUSIONS: &[(Feature, Feature, &str)] = {
     use Feature::*;
     &[
-        (Groups, Upgrade, "the first release has no groups"),
         (Groups, Servers, "a move to an older server is refused, so the last move could not succeed"),
         (Groups, Messages, "the model of a group passes no messages on to other groups"),
         (Groups, Restores, "the judges of a deployment do not follow keys back in time"),
@@ -82,11 +80,8 @@ const EXCLUSIONS: &[(Feature, Feature, &str)] = {
         (Groups, Timeouts, "the clients of a deployment have timeouts of their own"),
         (Groups, Relocation, "the model of a deployment finds each group at fixed addresses"),
         (Groups, Defects, "the judges of a deployment know all keys"),
-        (Defects, Upgrade, "a node of the first release ends at a command that fails"),
+        (Defects, Upgrade, "a node of the last release ends at a command that fails"),
         (Memory, Relocation, "a log in memory does not survive the restart"),
-        (Users, Upgrade, "the first release shares no users"),
-        (NodeRoles, Upgrade, "the first release has no duties, and learns of none"),
-        (Bootstrap, Upgrade, "the first release has no seeds"),
         (Memory, Replacing, "both lose nodes for good, and the atlas counts only one kind of loss"),
     ]
 };
@@ -246,7 +241,7 @@ mod tests {
         assert!(error("1:lease").starts_with("'lease' is no feature"));
         assert!(error("1:").starts_with("'' is no feature"));
         assert!(error("one").starts_with("'one' is not a seed"));
-        assert!(error("1:upgrade,users").starts_with("users and upgrade cannot be on together"));
+        assert!(error("1:upgrade,defects").starts_with("defects and upgrade cannot be on together"));
     }
 
     #[test]

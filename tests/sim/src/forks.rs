@@ -29,8 +29,8 @@ pub struct ForkPlan {
 
 impl ForkPlan {
     pub fn draw(features: Features, random: &mut Random) -> ForkPlan {
-        // Each of these brings faults or nodes that take no turns.
-        let disturbing = [Feature::Groups, Feature::Upgrade, Feature::Replacing, Feature::Bootstrap];
+        // Each of these brings faults.
+        let disturbing = [Feature::Groups, Feature::Replacing, Feature::Bootstrap];
         let is_calm = random.chance(400) && !disturbing.iter().any(|feature| features.has(*feature));
         let longest_us =
             *random.pick(if is_calm { &[700_000, 2_000_000][..] } else { &[1_000, 100_000, 2_000_000] });

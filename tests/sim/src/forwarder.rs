@@ -7,7 +7,6 @@
 //! command by command.
 
 use crate::coverage;
-use crate::features::Feature;
 use crate::gateways::is_gateway;
 use crate::groups::visitors::Notice;
 use crate::network::Host;
@@ -137,9 +136,7 @@ impl Simulation {
             batch.is_shared() && connection.batches.iter().all(|it| it.tag.is_some_and(|tag| tag.is_shared));
         assert!(connection.batches.is_empty() || are_shared, "P7: only shared batches follow each other");
         let mut first: Vec<Request> = batch.commands.iter().map(|command| Request::decode(command)).collect();
-        // A leader without delimiters is older than endorsements too.
-        let endorser = |tag: Tag| tag.endorser.filter(|_| self.plan.has(Feature::Delimiters));
-        let tag = batch.tag.map(|tag| Tag { endorser: endorser(tag), ..tag.on(nonce_of(id).as_bytes()) });
+        let tag = batch.tag.map(|tag| tag.on(nonce_of(id).as_bytes()));
         if is_gateway(from.0) && tag.is_some_and(|tag| tag.endorser.is_some()) {
             coverage::mark("gateway's reads endorsed");
         }
@@ -205,7 +202,7 @@ impl Simulation {
         self.connections_made += 1;
         let (id, process) =
             (self.connections_made, self.machines[host].process.as_mut().expect("it has a node"));
-        process.server.connect_node(id, self.plan.has(Feature::Delimiters));
+        process.server.connect_node(id);
         let (client, to, address) = (batch.client, (host, process.life), batch.address.clone());
         let connection = Connection {
             from,
@@ -239,11 +236,7 @@ impl Simulation {
     pub fn reach_forwarder(&mut self, id: u64, reply: Reply) {
         let Some(connection) = self.forwarders.connections.get_mut(&id) else { return };
         let reply = match reply {
-            _ if !self.plan.has(Feature::Delimiters) => reply,
-            Reply::Delimiter => {
-                coverage::mark("answer delimited");
-                connection.undelimited.take().expect("P24: a delimiter follows an answer")
-            }
+            Reply::Delimiter => connection.undelimited.take().expect("P24: a delimiter follows an answer"),
             reply => {
                 return assert_eq!(connection.undelimited.replace(reply), None, "P24: it lacks a delimiter");
             }
@@ -375,8 +368,7 @@ impl Simulation {
                 None => self.history.doubt(origin, number),
             }
         }
-        let is_delimited = self.plan.has(Feature::Delimiters);
-        self.report(from, client, batch, BatchOutcome::InDoubt { nonce: nonce_of(id).into(), is_delimited });
+        self.report(from, client, batch, BatchOutcome::InDoubt { nonce: nonce_of(id).into() });
     }
 
     /// The process on this machine has ended.

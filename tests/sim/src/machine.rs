@@ -20,7 +20,7 @@ use redisraft_model::bridge::RequestId;
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::{Member, Members};
 use redisraft_model::settings::Settings;
-use redisraft_net::{FIRST_VERSION, PROTOCOL_VERSION};
+use redisraft_net::{OLDEST_VERSION, PROTOCOL_VERSION};
 use redisraft_node::{Fatal, runtime};
 use redisraft_storage::log::{Entry, HardState, Identity, Kind, LogError, Options, Recovery, WriteRequest};
 use redisraft_storage::snapshot::{About, Loader, SnapshotError};
@@ -176,7 +176,7 @@ impl Machine {
     /// The highest version of the protocol that its process speaks.
     pub fn protocol_version(&self, plan: &Plan) -> u32 {
         match plan.former_lives.get(&self.host) {
-            Some(lives) if self.life <= *lives => FIRST_VERSION,
+            Some(lives) if self.life <= *lives => OLDEST_VERSION,
             _ => PROTOCOL_VERSION,
         }
     }
@@ -271,7 +271,7 @@ impl Machine {
     fn new_process(&mut self, plan: &Plan, now_us: u64, store: Option<Store>) -> Process {
         self.life += 1;
         if self.protocol_version(plan) < PROTOCOL_VERSION {
-            coverage::mark("process of a former release");
+            coverage::mark("process of the last release");
         }
         let random = Random::new(self.random.draw(), 1);
         let feed_token = format!("token{:016x}", self.random.draw()).into_bytes();
@@ -289,7 +289,6 @@ impl Machine {
         world.notes = self.notes.clone();
         world.has_growth = plan.has(Feature::Growth);
         world.logs_timestamps = plan.has(Feature::Timestamps);
-        world.knows_forks = plan.has(Feature::Forks);
         (world.server, world.former_server) =
             (self.server(plan, self.life), self.server(plan, self.life - 1));
         let may_crash = plan.weights.crash_inside > 0 && !self.in_memory;

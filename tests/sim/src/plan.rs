@@ -222,7 +222,7 @@ pub struct Plan {
     pub in_memory: BTreeSet<Host>,
     /// From when on disks are lost, and empty nodes replace their members.
     pub loses_disks_from_us: Option<u64>,
-    /// Machines whose first processes are of a release that speaks the first version of the peer protocol, and how many.
+    /// Machines whose first processes speak the peer protocol of the last release, and how many.
     pub former_lives: BTreeMap<Host, u64>,
     /// Machines whose first processes have an older server than the others, and how many. Empty: all servers are the same.
     pub old_servers: BTreeMap<Host, u64>,
@@ -470,23 +470,18 @@ impl Plan {
         (self.former_lives, self.old_servers) = (lives(Feature::Upgrade), lives(Feature::Servers));
     }
 
-    /// No clones beside nodes of a former release, which believe every caller. The atlas times them, so no clock jumps.
+    /// The atlas times the clones, so no clock jumps.
     fn draw_clones(&mut self, random: &mut Random) {
-        if self.former_lives.is_empty()
-            && self.in_memory.is_empty()
-            && self.founders > 1
-            && random.chance(500)
-        {
+        if self.in_memory.is_empty() && self.founders > 1 && random.chance(500) {
             self.weights.copy = random.between(1, 5);
             self.weights.clock = 0;
             self.weights.reconnect = self.weights.reconnect.max(3);
         }
     }
 
-    /// Nodes of the former release go by a learner's log alone.
     fn draw_unable(&mut self, random: &mut Random) {
         let inability = *random.pick(&[Inability::Load, Inability::Execute]);
-        if self.joiners > 0 && self.former_lives.is_empty() && random.chance(500) {
+        if self.joiners > 0 && random.chance(500) {
             self.unable = Some((self.founders + random.index(self.joiners), inability));
         }
     }

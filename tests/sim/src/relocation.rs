@@ -73,9 +73,7 @@ impl Simulation {
         let load_us = self.relocating.between(1_000, 100_000);
         self.run_for(load_us);
         self.quiet = true;
-        // The command needs the current release on all nodes. The restart causes an election, so forks are no longer
-        // the only fault.
-        self.plan.former_lives.clear();
+        // The restart causes an election, so forks are no longer the only fault.
         self.plan.forks.is_calm = false;
         let mut addresses: Vec<Addresses> = self.machines.iter().map(|it| it.addresses.clone()).collect();
         addresses.rotate_left(1);

@@ -27,7 +27,7 @@ use crate::worst::Worst;
 use crate::{coverage, trace};
 use redisraft_consensus::{NodeId, Role};
 use redisraft_model::bridge::Answer;
-use redisraft_net::{Caller, INCARNATIONS_VERSION, Incarnation, NO_INCARNATION, OutFrame};
+use redisraft_net::{Caller, Incarnation, NO_INCARNATION, OutFrame};
 use redisraft_node::Fatal;
 use redisraft_node::frames::kinds;
 use std::collections::BTreeMap;
@@ -582,7 +582,7 @@ impl Simulation {
         for (id, address) in peers {
             match self.found_at(*id, address) {
                 Some(other) if self.network.is_cut(host, other) => {}
-                Some(other) => listeners.push((*id, self.incarnation_for(other, host))),
+                Some(other) => listeners.push((*id, self.incarnation_on(other))),
                 None => listeners.extend(self.clone_at(*id, address).map(|copy| (*id, copy))),
             }
         }
@@ -600,13 +600,8 @@ impl Simulation {
         world.versions.extend(versions); // as on the last link that was up
     }
 
-    /// The incarnation that the process on `host` names in a handshake with the one on `other`.
-    fn incarnation_for(&self, host: Host, other: Host) -> Incarnation {
-        let names = [host, other]
-            .iter()
-            .all(|host| self.machines[*host].protocol_version(&self.plan) >= INCARNATIONS_VERSION);
-        let process = self.machines[host].process.as_ref().filter(|_| names);
-        process.map_or(NO_INCARNATION, |process| process.world.incarnation)
+    fn incarnation_on(&self, host: Host) -> Incarnation {
+        self.machines[host].process.as_ref().map_or(NO_INCARNATION, |process| process.world.incarnation)
     }
 
     fn hear_messages(&mut self, host: Host) {
@@ -723,7 +718,7 @@ impl Simulation {
                 self.send_to_clone(own, (to_id, &address.clone()), frame);
                 continue;
             };
-            let from = Caller { id, incarnation: self.incarnation_for(host, to) };
+            let from = Caller { id, incarnation: self.incarnation_on(host) };
             for at_us in self.network.arrivals(host, to, now_us) {
                 let (mut kind, mut header) = (frame.kind, frame.header.clone());
                 let mut payload = frame.payloads.concat();

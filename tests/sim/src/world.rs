@@ -11,7 +11,7 @@ use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::dataset::failures::Note;
 use redisraft_model::server::version::Server;
-use redisraft_net::{Caller, FIRST_VERSION, Incarnation};
+use redisraft_net::{Caller, Incarnation, OLDEST_VERSION};
 use redisraft_node::frames::{Encoded, kinds};
 use redisraft_node::report::{LogReport, PeerReport};
 use redisraft_node::{Damage, World};
@@ -54,7 +54,6 @@ pub struct SimWorld {
     /// What this process's clock shows during the turn.
     pub now_us: u64,
     pub logs_timestamps: bool,
-    pub knows_forks: bool,
     /// The wall clock, in seeds whose machines must roughly agree on it.
     pub wall_clock_ms: Option<u64>,
     pub random: Random,
@@ -112,7 +111,6 @@ impl SimWorld {
         SimWorld {
             now_us: 0,
             logs_timestamps: false,
-            knows_forks: false,
             notes: Vec::new(),
             wall_clock_ms: None,
             random,
@@ -202,11 +200,7 @@ impl World for SimWorld {
     }
 
     fn peer_version(&self, peer: NodeId) -> u32 {
-        self.versions.get(&peer).copied().unwrap_or(FIRST_VERSION)
-    }
-
-    fn knows_forks(&self, peer: NodeId) -> bool {
-        self.knows_forks && self.peer_version(peer) >= kinds::Fork::Ask.since()
+        self.versions.get(&peer).copied().unwrap_or(OLDEST_VERSION)
     }
 
     fn send_encoded(&mut self, to: NodeId, frame: Encoded) {

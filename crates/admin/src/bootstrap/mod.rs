@@ -54,10 +54,6 @@ fn ask(seed: &str, client: &Client) -> Result<Standing, String> {
         Reply::Bulk(text) => {
             Standing::decode(&text).unwrap_or_else(|| unknown("gives an unreadable answer".into()))
         }
-        // A node of release 0.1 cannot take part in an election, but may be a member.
-        Reply::Error(error) if ErrorCode::of(&error) == ErrorCode::UnknownSubcommand => {
-            Standing { stage: SeedStage::Member(None), ..Standing::default() }
-        }
         Reply::Error(error) if ErrorCode::of(&error).lacks_rights() => {
             unknown(format!("refuses: {error} (set raft.cluster-user and raft.cluster-password)"))
         }

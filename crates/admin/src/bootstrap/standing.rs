@@ -23,14 +23,14 @@ pub struct Standing {
     pub process: String,
     /// See [`super::terms`].
     pub terms: String,
-    /// The node's `raft.cluster-name`, or `None` if its release has no such setting.
+    /// The node's `raft.cluster-name`, or `None` if it has not answered.
     pub name: Option<String>,
     /// The seed that this one supports as the founder.
     pub vote: Option<String>,
     pub stage: SeedStage,
     /// The node is a witness, or declines a vote. It supports a founder, but cannot be one.
     pub cannot_found: bool,
-    /// An administrator's `INIT` is under way there. Releases up to 0.5.1 do not say so.
+    /// An administrator's `INIT` is under way there.
     pub is_founding: bool,
 }
 

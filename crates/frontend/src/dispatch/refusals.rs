@@ -2,8 +2,7 @@
 
 use crate::clients::listeners::{begins_to_listen, needs_the_log};
 use crate::command_table::Class;
-use crate::gateways::notified::Wish;
-use crate::gateways::{hears_no_writes, member_server, needs_dataset};
+use crate::gateways::{member_server, needs_dataset};
 use crate::scripts;
 use redisraft_model::replies::errors::{LOADING, NOT_SUPPORTED, REMOVED, WITNESS};
 use redisraft_model::status::Status;
@@ -63,8 +62,6 @@ pub enum Fact {
     IsWitness,
     /// This server is a gateway, and has no dataset.
     IsGateway,
-    /// This server is a gateway, and a member runs release 0.4.
-    HearsNoWrites,
     /// This server is a gateway, and the members do not serve this database.
     MembersLackDatabase(u64),
     /// Single keys are being rolled back, so the dataset is one that never existed.
@@ -91,7 +88,6 @@ pub fn is_refused<'w>(
         Class::Local if needs_the_log(word) && is(Fact::HasLeft) => true,
         Class::Local if is_beyond_witness(word) && is(Fact::IsWitness) => true,
         Class::Local if needs_dataset(word) && is(Fact::IsGateway) => true,
-        Class::Local if needs_writes(word).is_some() && is(Fact::HearsNoWrites) => true,
         Class::Local if has(0, b"select") && is(Fact::IsGateway) => {
             word(1).and_then(number).is_some_and(|database| is(Fact::MembersLackDatabase(database)))
         }
@@ -108,18 +104,6 @@ pub fn is_refused<'w>(
 /// Whether a witness would seem to carry the command out: with a subscription that stays silent, or an empty dump.
 fn is_beyond_witness<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> bool {
     saves(word) || needs_the_log(word)
-}
-
-/// The error for a command that would succeed but never deliver anything, because the gateway is not told of writes.
-fn needs_writes<'w>(word: impl Fn(usize) -> Option<&'w [u8]> + Copy) -> Option<&'static str> {
-    if begins_to_listen(word) && word(0).is_some_and(|name| name.eq_ignore_ascii_case(b"client")) {
-        return Some(
-            "ERR not supported: a member runs release 0.4, which tells a gateway of no writes, so CLIENT TRACKING needs a member",
-        );
-    }
-    (Wish::of(word) == Some(Wish::Explicit)).then_some(
-        "ERR not supported: while a member runs release 0.4, a gateway has only the keyspace events expired and evicted; subscribe at a member",
-    )
 }
 
 fn saves<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
@@ -158,9 +142,6 @@ pub fn denial(class: Class, command: &[&[u8]], is_removed: bool, status: &Status
     let is_second = |wanted: &[u8]| command.get(1).is_some_and(|word| word.eq_ignore_ascii_case(wanted));
     if status.gateway.is_some() && needs_dataset(|at| command.get(at).copied()) {
         return "ERR this server is a gateway, and has no dataset: ask a member";
-    }
-    if let Some(error) = needs_writes(|at| command.get(at).copied()).filter(|_| hears_no_writes(status)) {
-        return error;
     }
     match name.as_slice() {
         _ if command.iter().take(2).any(|word| word.contains(&0)) => {

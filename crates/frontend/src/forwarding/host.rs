@@ -154,9 +154,7 @@ pub enum Effect<'a, H: Handles> {
 /// Why a client must be disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Disconnect {
-    #[error(
-        "the leader had its command and did not answer, and a node of an earlier release prevents receipts"
-    )]
+    #[error("the leader had its command and did not answer, and its server could not log receipts yet")]
     NoReceipts,
     #[error("the leader had its command and did not answer, and the log here may lack its receipt")]
     Gap,

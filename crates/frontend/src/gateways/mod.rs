@@ -42,14 +42,9 @@ fn matches(word: Option<&[u8]>, names: &[&str]) -> bool {
     word.is_some_and(|word| names.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// The server of the tapped member. `None` on a member, before the first contact, and behind members of release 0.4.
+/// The server of the tapped member. `None` on a member, and before the first contact.
 pub fn member_server(status: &Status) -> Option<&ServerDescription> {
     status.gateway.as_ref()?.server.as_ref()
-}
-
-/// Whether this server is a gateway behind a member of release 0.4, which does not report writes to gateways.
-pub fn hears_no_writes(status: &Status) -> bool {
-    status.gateway.as_ref().is_some_and(|gateway| gateway.hears_no_writes)
 }
 
 /// Whether a command that is not forwarded would describe or store the gateway's own, empty dataset.

@@ -4,38 +4,26 @@
 //!   then on its client gets each such event, or is disconnected.
 
 use redisraft_model::records::notifications::Classes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
-/// How a subscription asks for events other than `expired` and `evicted`, which need no record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wish {
-    /// By a pattern such as `*`, which may be meant for other channels.
-    Possible,
-    /// By a name or pattern that begins with `__keyspace@` or `__keyevent@`.
-    Explicit,
+/// Whether the command may subscribe to events other than `expired` and `evicted`, which need no record. `word` returns
+/// the command's word at a position.
+pub fn needs_record<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> bool {
+    let is = |name: &str| word(0).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+    let is_pattern = is("psubscribe");
+    (is_pattern || is("subscribe")) && (1..).map_while(&word).any(|it| may_match_recorded(it, is_pattern))
 }
 
-impl Wish {
-    /// Returns `None` unless the command may subscribe to such events. `word` returns the command's word at a position.
-    pub fn of<'w>(word: impl Fn(usize) -> Option<&'w [u8]>) -> Option<Wish> {
-        let is = |name: &str| word(0).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-        let is_pattern = is("psubscribe");
-        (is_pattern || is("subscribe"))
-            .then(|| (1..).map_while(&word).map(|it| Wish::of_name(it, is_pattern)).max())??
+fn may_match_recorded(name: &[u8], is_pattern: bool) -> bool {
+    if name.starts_with(PREFIXES[1]) && (name.ends_with(b":expired") || name.ends_with(b":evicted")) {
+        return false;
     }
-
-    fn of_name(name: &[u8], is_pattern: bool) -> Option<Wish> {
-        if name.starts_with(PREFIXES[1]) && (name.ends_with(b":expired") || name.ends_with(b":evicted")) {
-            return None;
-        }
-        if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            return Some(Wish::Explicit);
-        }
-        let literal = &name[..name.iter().position(|byte| b"*?[\\".contains(byte)).filter(|_| is_pattern)?];
-        PREFIXES.iter().any(|prefix| prefix.starts_with(literal)).then_some(Wish::Possible)
-    }
+    let wildcard = name.iter().position(|byte| b"*?[\\".contains(byte)).filter(|_| is_pattern);
+    PREFIXES
+        .iter()
+        .any(|prefix| name.starts_with(prefix) || wildcard.is_some_and(|at| prefix.starts_with(&name[..at])))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +37,6 @@ pub enum Effect {
 
 const MISSED: &str = "the log lacks keyspace notifications that it has subscribed to";
 const NOT_BEGUN: &str = "no leader has begun to log the keyspace notifications that it subscribes to";
-const UNSUPPORTED: &str = "a member runs release 0.4, which gives gateways no keyspace notifications";
 
 /// The gateway's state at the time of a call.
 #[derive(Clone, Copy)]
@@ -57,15 +44,13 @@ pub struct View {
     pub now_us: u64,
     /// The classes of this server's `notify-keyspace-events`.
     pub configured: Classes,
-    /// A member runs release 0.4. A [`Wish::Possible`] then gets only `expired` and `evicted`.
-    pub is_unsupported: bool,
 }
 
 #[derive(Default)]
 pub struct Notified {
-    answered: BTreeMap<u64, Wish>,
+    answered: BTreeSet<u64>,
     /// The clients whose subscription is not answered yet, each with the end of its wait.
-    held: BTreeMap<u64, (Wish, u64)>,
+    held: BTreeMap<u64, u64>,
     /// The classes that the leader was last seen to record.
     recorded: Classes,
 }
@@ -84,20 +69,19 @@ impl Notified {
     }
 
     /// The server is about to subscribe a client, which may wait for `wait_us`.
-    pub fn subscribe(&mut self, view: View, client: u64, wish: Wish, wait_us: u64) -> Option<Effect> {
+    pub fn subscribe(&mut self, view: View, client: u64, wait_us: u64) -> Option<Effect> {
         if self.is_empty() {
             self.recorded = Classes::NONE; // the gateway has not asked for records meanwhile
         }
-        if let Some(known) = self.answered.get_mut(&client).or(self.held.get_mut(&client).map(|it| &mut it.0))
-        {
-            *known = wish.max(*known);
-        } else if view.is_unsupported || self.recorded.contains(view.configured) {
-            self.answered.insert(client, wish);
-        } else {
-            self.held.insert(client, (wish, view.now_us + wait_us));
-            return Some(Effect::Hold(client));
+        if self.answered.contains(&client) || self.holds(client) {
+            return None;
         }
-        None
+        if self.recorded.contains(view.configured) {
+            self.answered.insert(client);
+            return None;
+        }
+        self.held.insert(client, view.now_us + wait_us);
+        Some(Effect::Hold(client))
     }
 
     /// The next entries have the events of `classes`, and no others.
@@ -106,7 +90,7 @@ impl Notified {
         let mut effects = Vec::new();
         if !classes.contains(promised) {
             effects.extend(
-                std::mem::take(&mut self.answered).into_keys().map(|it| Effect::Disconnect(it, MISSED)),
+                std::mem::take(&mut self.answered).into_iter().map(|it| Effect::Disconnect(it, MISSED)),
             );
         }
         self.release_if_due(view, &mut effects);
@@ -114,36 +98,27 @@ impl Notified {
     }
 
     fn release_if_due(&mut self, view: View, effects: &mut Vec<Effect>) {
-        if view.is_unsupported || self.recorded.contains(view.configured) {
-            for (client, (wish, _)) in std::mem::take(&mut self.held) {
-                if view.is_unsupported && wish == Wish::Explicit {
-                    effects.push(Effect::Disconnect(client, UNSUPPORTED));
-                } else {
-                    self.answered.insert(client, wish);
-                }
+        if self.recorded.contains(view.configured) {
+            for client in std::mem::take(&mut self.held).into_keys() {
+                self.answered.insert(client);
                 effects.push(Effect::Release(client));
             }
         }
     }
 
-    /// Disconnects subscribers that have waited too long or cannot be served, and forgets those for which `has_left`
+    /// Disconnects subscribers that have waited too long, and forgets those for which `has_left`
     /// is true. Called several times a second.
     pub fn look(&mut self, view: View, has_left: impl Fn(u64) -> bool) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.release_if_due(view, &mut effects);
-        self.held.retain(|client, (_, until_us)| {
+        self.held.retain(|client, until_us| {
             let is_late = view.now_us >= *until_us;
             if is_late {
                 effects.extend([Effect::Disconnect(*client, NOT_BEGUN), Effect::Release(*client)]);
             }
             !is_late
         });
-        self.answered.retain(|client, wish| {
-            let is_subscribed = !has_left(*client);
-            let is_refused = is_subscribed && view.is_unsupported && *wish == Wish::Explicit;
-            effects.extend(is_refused.then_some(Effect::Disconnect(*client, UNSUPPORTED)));
-            is_subscribed && !is_refused
-        });
+        self.answered.retain(|client| !has_left(*client));
         effects
     }
 
@@ -159,11 +134,11 @@ mod tests {
     use super::Effect::*;
     use super::*;
 
-    const VIEW: View = View { now_us: 0, configured: Classes(12), is_unsupported: false };
+    const VIEW: View = View { now_us: 0, configured: Classes(12) };
 
-    fn with_subscriber(wish: Wish) -> Notified {
+    fn with_subscriber() -> Notified {
         let mut notified = Notified::default();
-        assert_eq!(notified.subscribe(VIEW, 1, wish, 100), Some(Hold(1)));
+        assert_eq!(notified.subscribe(VIEW, 1, 100), Some(Hold(1)));
         assert_eq!(notified.on_classes(VIEW, Classes(4)), []);
         assert_eq!(notified.on_classes(VIEW, Classes(28)), [Release(1)]);
         notified
@@ -171,51 +146,47 @@ mod tests {
 
     #[test]
     fn names_and_patterns_that_may_match_a_recorded_event() {
-        for (command, wish) in [
-            ("SUBSCRIBE a __keyevent@0__:del", Some(Wish::Explicit)),
-            ("psubscribe * __keyspace@*:expired", Some(Wish::Explicit)),
-            ("PSUBSCRIBE __key*__:*", Some(Wish::Possible)),
-            ("PSUBSCRIBE ?_keyspace@0__:k", Some(Wish::Possible)),
-            ("PSUBSCRIBE __keyevent@*__:expired news.* __key", None),
-            ("SUBSCRIBE * __redis__:invalidate __keyevent@0__:evicted", None),
-            ("SSUBSCRIBE __keyspace@0__:k", None),
+        for (command, is_needed) in [
+            ("SUBSCRIBE a __keyevent@0__:del", true),
+            ("psubscribe * __keyspace@*:expired", true),
+            ("PSUBSCRIBE __key*__:*", true),
+            ("PSUBSCRIBE ?_keyspace@0__:k", true),
+            ("PSUBSCRIBE __keyevent@*__:expired news.* __key", false),
+            ("SUBSCRIBE * __redis__:invalidate __keyevent@0__:evicted", false),
+            ("SSUBSCRIBE __keyspace@0__:k", false),
         ] {
-            assert_eq!(Wish::of(|at| command.split(' ').nth(at).map(str::as_bytes)), wish, "{command}");
+            assert_eq!(
+                needs_record(|at| command.split(' ').nth(at).map(str::as_bytes)),
+                is_needed,
+                "{command}"
+            );
         }
     }
 
     #[test]
     fn subscriber_is_disconnected_when_a_configured_class_is_no_longer_recorded() {
-        let mut notified = with_subscriber(Wish::Possible);
-        assert_eq!(notified.subscribe(VIEW, 2, Wish::Explicit, 100), None);
+        let mut notified = with_subscriber();
+        assert_eq!(notified.subscribe(VIEW, 2, 100), None);
         assert_eq!(notified.on_classes(VIEW, Classes(12)), []);
         assert_eq!(notified.on_classes(VIEW, Classes(8)), [Disconnect(1, MISSED), Disconnect(2, MISSED)]);
-        assert_eq!(notified.subscribe(VIEW, 3, Wish::Explicit, 100), Some(Hold(3)));
+        assert_eq!(notified.subscribe(VIEW, 3, 100), Some(Hold(3)));
         assert_eq!(notified.on_classes(VIEW, Classes::NONE), []);
     }
 
     #[test]
     fn change_of_the_setting_disconnects_nobody() {
-        let mut notified = with_subscriber(Wish::Explicit);
+        let mut notified = with_subscriber();
         assert_eq!(notified.on_classes(View { configured: Classes(60), ..VIEW }, Classes(28)), []);
         assert_eq!(notified.on_classes(View { configured: Classes::NONE, ..VIEW }, Classes::NONE), []);
     }
 
     #[test]
     fn first_subscriber_waits_for_a_new_record_and_not_for_ever() {
-        let mut notified = with_subscriber(Wish::Explicit);
+        let mut notified = with_subscriber();
         assert!(notified.look(VIEW, |_| true).is_empty() && notified.is_empty());
-        assert_eq!(notified.subscribe(VIEW, 2, Wish::Explicit, 100), Some(Hold(2)));
+        assert_eq!(notified.subscribe(VIEW, 2, 100), Some(Hold(2)));
         assert_eq!(notified.look(View { now_us: 99, ..VIEW }, |_| false), []);
         let effects = notified.look(View { now_us: 100, ..VIEW }, |_| false);
         assert!(effects == [Disconnect(2, NOT_BEGUN), Release(2)] && notified.is_empty());
-    }
-
-    #[test]
-    fn member_of_release_0_4_disconnects_only_explicit_subscribers_of_events() {
-        let (mut notified, old) = (with_subscriber(Wish::Explicit), View { is_unsupported: true, ..VIEW });
-        assert_eq!(notified.subscribe(old, 2, Wish::Possible, 100), None);
-        assert_eq!(notified.look(old, |_| false), [Disconnect(1, UNSUPPORTED)]);
-        assert!(!notified.is_empty());
     }
 }

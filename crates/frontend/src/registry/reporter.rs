@@ -39,10 +39,6 @@ pub(super) const MAX_NAMES: usize = 1024;
 const MAX_REPORT_BYTES: usize = 256 << 10;
 /// A longer name is not reported. It might exceed the leader's `proto-max-bulk-len`, which is at least 1 MB.
 pub(super) const MAX_NAME_BYTES: usize = 64 << 10;
-/// How a leader of release 0.4 or earlier answers a report.
-const UNKNOWN_REQUEST: &[u8] = b"-ERR wrong number of arguments";
-/// How a leader of release 0.5 answers `DATASET`.
-const UNKNOWN_QUERY: &[u8] = b"-ERR this node does not know that request to its registry";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Leader {
@@ -405,12 +401,7 @@ impl<W> Reporter<W> {
         if std::mem::replace(&mut exchange.is_report_answered, true) {
             self.on_answer(reply, now_us);
         } else if reply.starts_with(b"-") {
-            // A leader that does not know the request is not asked again, because an upgrade would bring a new term.
-            return self.decline(if reply.starts_with(UNKNOWN_REQUEST) {
-                u64::MAX
-            } else {
-                now_us + IDLE_PERIOD_US
-            });
+            return self.decline(now_us + IDLE_PERIOD_US);
         }
         (self.is_declined, self.failures, self.silent_since_us) = (false, 0, None);
         if self.round.unsent.is_empty() {
@@ -427,9 +418,6 @@ impl<W> Reporter<W> {
         if reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(NOT_LEADING.as_bytes())) {
             // The connection stays open, because the node may be a new leader that needs this server's subscriptions.
             self.questions.push_back(Question { repeat_us: now_us + REPEAT_US, ..question });
-        } else if question.request == Request::Dataset && reply.starts_with(UNKNOWN_QUERY) {
-            // A leader of release 0.5 tells only its keyspace.
-            self.questions.push_back(Question { request: Request::Keyspace, ..question });
         } else if let Some(waiter) = question.waiter {
             self.effects.push(Effect::Answer(waiter, Outcome::Reply(reply)));
         }

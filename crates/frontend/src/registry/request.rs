@@ -10,9 +10,7 @@
 //!   CLIENTS                                                                                  -> the others' lines
 //! ```
 //!
-//! A count replaces the count that the same connection has reported for that name. Release 0.4 answers a report with
-//! "wrong number of arguments". Release 0.5 answers `DATASET`, `NAMED`, `NEAR` and `CLIENTS` with an error, and keeps
-//! the connection.
+//! A count replaces the count that the same connection has reported for that name.
 //!
 //! Only a confirmed leader answers `PUBSUB`. Each server takes its subscriptions to a new leader as soon as it hears of
 //! the election, so a former leader's counts are too low. A leader holds its reply until a majority has confirmed that

@@ -217,7 +217,7 @@ fn server_without_subscribers_keeps_no_connection() {
     gateway.pass(IDLE_PERIOD_US);
     gateway.reply(&["+OK\r\n"]);
     assert!(!gateway.is_connected);
-    gateway.ask(9, Request::Keyspace);
+    gateway.ask(9, Request::Dataset);
     gateway.reply(&["+OK\r\n", "$0\r\n\r\n"]);
     assert!(gateway.is_connected);
     gateway.pass(LINGER_US);
@@ -228,7 +228,7 @@ fn server_without_subscribers_keeps_no_connection() {
 fn no_client_waits_long_for_a_silent_leader() {
     let mut stage = Stage::new(Role::Gateway);
     stage.subscribe(1, &["a"]);
-    stage.ask(8, Request::Keyspace);
+    stage.ask(8, Request::Dataset);
     stage.ask(9, Request::Pubsub(Query::Patterns));
     stage.pass(PATIENCE_US - 1);
     assert!(stage.released.is_empty() && stage.answers.is_empty());
@@ -244,7 +244,7 @@ fn no_client_waits_long_for_a_silent_leader() {
 #[test]
 fn late_reply_goes_to_no_other_client() {
     let mut stage = Stage::new(Role::Gateway);
-    stage.reporter.ask(Request::Keyspace, 8, 0, 0);
+    stage.reporter.ask(Request::Dataset, 8, 0, 0);
     stage.ask(9, Request::Pubsub(Query::Patterns));
     stage.pass(PATIENCE_US);
     stage.reply(&["+OK\r\n", "$0\r\n\r\n", ":4\r\n"]);
@@ -252,27 +252,17 @@ fn late_reply_goes_to_no_other_client() {
 }
 
 #[test]
-fn leader_of_release_0_4_is_asked_once_and_answers_stay_local() {
+fn answers_stay_local_while_the_leader_refuses_reports() {
     let mut stage = Stage::new(Role::Member);
-    stage.reporter.ask(Request::Keyspace, 9, 0, 0);
+    stage.reporter.ask(Request::Dataset, 9, 0, 0);
     stage.subscribe(1, &["a"]);
-    stage.reply(&["-ERR wrong number of arguments for 'RAFT.FORWARD' command\r\n", "-ERR\r\n"]);
+    stage.reply(&["-ERR no room\r\n", "-ERR\r\n"]);
     assert_eq!((&stage.released[..], &stage.answers[..]), (&[1][..], &[(9, Outcome::Local)][..]));
-    stage.pass(10 * IDLE_PERIOD_US);
+    stage.pass(IDLE_PERIOD_US - 1);
     assert!(!stage.subscribe(2, &["b"]) && !stage.is_connected);
     stage.view.leader = leader(2);
     stage.pass(0);
     assert_eq!(stage.reply(&["+OK\r\n"]).len(), 2);
-}
-
-#[test]
-fn leader_of_release_0_5_is_asked_for_its_keyspace_in_place_of_the_dataset() {
-    let mut stage = Stage::new(Role::Gateway);
-    stage.ask(8, Request::Dataset);
-    stage.reply(&["+OK\r\n", "-ERR this node does not know that request to its registry\r\n"]);
-    assert_eq!(request_of(&stage.batch.as_ref().unwrap().commands[1]), Request::Keyspace);
-    stage.reply(&["+OK\r\n", "$0\r\n\r\n"]);
-    assert_eq!(stage.answers, [(8, Outcome::Reply("$0\r\n\r\n".into()))]);
 }
 
 #[test]
@@ -412,7 +402,7 @@ fn pattern_counts_once_for_each_client_that_the_server_has_accepted() {
 }
 
 #[test]
-fn named_clients_are_reported_in_parts_and_an_earlier_release_may_refuse_them() {
+fn named_clients_are_reported_in_parts_and_an_error_for_one_part_keeps_the_connection() {
     let mut stage = Stage::new(Role::Gateway);
     (0..=named_clients::MAX_LINES as u64).for_each(|client| stage.reporter.note_name(client));
     stage.pass(0);

@@ -139,17 +139,14 @@ impl Attempt {
         Some(match last.and_then(|reply| self.take(reply, now_us)) {
             Ok(action) => action,
             Err(error) if !error.is_transient() => self.give_up(Ending::Failure, error.reason()),
-            Err(_) if self.broken_connections >= MAX_BROKEN_CONNECTIONS => self.give_up(
-                Ending::Setback,
-                "the source keeps closing the connection: see its log. If it runs release 0.5 or earlier, its client-output-buffer-limit normal must exceed the largest key",
-            ),
-            Err(error) if matches!(error.code(), Some(ErrorCode::Purged | ErrorCode::History)) =>
-            {
-                self.give_up(
+            Err(_) if self.broken_connections >= MAX_BROKEN_CONNECTIONS => {
+                self.give_up(Ending::Setback, "the source keeps closing the connection: see its log")
+            }
+            Err(error) if matches!(error.code(), Some(ErrorCode::Purged | ErrorCode::History)) => self
+                .give_up(
                     Ending::Setback,
                     "the source has purged its log during the copy: raise raft.log-keep-size there",
-                )
-            }
+                ),
             Err(error) => {
                 // A cursor is valid only at the server that has given it.
                 self.scan = self.scan.take().map(|_| Scan::new());
@@ -190,9 +187,7 @@ impl Attempt {
                 self.carry(records)?;
             }
             Awaited::States => {
-                let mut reply = bulks(reply)?;
-                reply.push(Vec::new()); // a source of release 0.3 reports no implicit deletions
-                let [records, generation, deletions] = first(reply)?;
+                let [records, generation, deletions] = first(bulks(reply)?)?;
                 // A source that was recovered at the same addresses may have lost the fence.
                 if parse::<u64>(&generation)? != self.map.groups[&self.arrival.source].generation {
                     return Ok(self.give_up(Ending::Retry, "the source was replaced"));

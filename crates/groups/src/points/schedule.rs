@@ -36,11 +36,11 @@ impl Schedule {
         let savers = savers(status).ok()?;
         let times = || savers.iter().map(|metadata| metadata.last_time);
         let (oldest, newest) = (times().min()?, times().max()?);
-        let mut points = savers.iter().flat_map(|metadata| metadata.points.iter().flatten());
+        let mut points = savers.iter().flat_map(|metadata| &metadata.points);
         if points.any(|point| !point.is_periodic() && point.time > newest as i64) {
             self.served = newest;
         }
-        let lacks_point = savers.iter().any(|metadata| metadata.points.as_ref().is_some_and(Vec::is_empty));
+        let lacks_point = savers.iter().any(|metadata| metadata.points.is_empty());
         // After a clock was set back, the newest backup can be older than `served`.
         let is_due = oldest > self.served || newest < self.served || lacks_point && newest > self.served;
         (is_due && now_us >= self.rests_until_us).then_some(newest)

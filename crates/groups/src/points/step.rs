@@ -61,7 +61,7 @@ impl PointStep {
             PointStep::Log(_) => Err(CallError::permanent("another cluster has replaced it meanwhile")),
             PointStep::Saved(name) => {
                 let savers = savers(status).map_err(CallError::transient)?;
-                let saved = savers.iter().filter(|it| it.points.iter().flatten().any(|point| point == name));
+                let saved = savers.iter().filter(|it| it.points.contains(name));
                 Ok(vec![text(saved.count()), text(savers.len())])
             }
             PointStep::Hold { .. } | PointStep::Release => Err(malformed()),
@@ -76,8 +76,6 @@ pub(super) fn savers(status: &Status) -> Result<Vec<&BackupMetadata>, String> {
         let (address, metadata) = (&member.addr, &member.backup);
         if member.failed {
             blockers.push(format!("{address} has failed"));
-        } else if metadata.points.is_none() {
-            blockers.push(format!("{address} must be upgraded from release 0.4 or older"));
         } else if !metadata.failure.is_empty() {
             blockers.push(format!("the backups of {address} fail: {}", metadata.failure));
         } else if metadata.last_time == 0 {

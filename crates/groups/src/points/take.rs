@@ -1,7 +1,7 @@
 //! The rounds of one restore point, as a client of all leaders.
 
 use super::step::PointStep;
-use crate::call::{Words, first, malformed, map_in, parse, suspension};
+use crate::call::{Words, first, map_in, parse, suspension};
 use crate::step::Step;
 use redisraft_frontend::slots::{Group, Map};
 use redisraft_model::limits::MAX_LOG_HOLD_US;
@@ -175,10 +175,6 @@ fn ask(leaders: &mut impl Leaders, step: &Step<'static>) -> Result<Vec<(String, 
 
 fn explain(group: &str, error: CallError) -> CallError {
     let reason = match error.cause {
-        // Release 0.4 gives an unknown step no code of its own.
-        _ if error.reason() == malformed().reason() => format!(
-            "the leader of group {group} runs release 0.4 or older, which takes no restore points: upgrade that group"
-        ),
         Cause::Reply(ErrorCode::TryAgain) => {
             format!("group {group}: {}", error.reason().trim_start_matches("TRYAGAIN "))
         }

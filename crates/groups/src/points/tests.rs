@@ -3,7 +3,7 @@
 use super::schedule::Schedule;
 use super::step::{PointStep, savers};
 use super::take::{HOLDS_US, Leaders, take};
-use crate::call::{Words, error_of, malformed, text};
+use crate::call::{Words, error_of, text};
 use crate::step::Step;
 use redisraft_frontend::slots::{Group, Map, sample};
 use redisraft_model::cluster::topology::sample::status;
@@ -147,7 +147,6 @@ fn group_that_joins_just_before_the_moment_is_part_of_the_point() {
 fn no_log_is_held_if_a_group_is_silent_or_too_old_or_has_no_backups() {
     for (error, reason) in [
         (CallError::transient("timed out"), "group b does not answer: timed out"),
-        (error_of(&malformed().reply()), "group b runs release 0.4 or older"),
         (error_of("TRYAGAIN it takes no backups"), "group b: it takes no backups"),
     ] {
         let mut leaders =
@@ -205,7 +204,7 @@ fn with_backups(times: [u64; 3], points: &[i64]) -> Status {
     let mut status = status();
     status.members.truncate(3);
     for (member, last_time) in status.members.iter_mut().zip(times) {
-        let points = Some(points.iter().map(|second| PointName::new(second * 1000, 0)).collect());
+        let points = points.iter().map(|second| PointName::new(second * 1000, 0)).collect();
         (member.failed, member.backup) =
             (false, BackupMetadata { interval_secs: 100, last_time, points, ..BackupMetadata::default() });
     }
@@ -216,12 +215,12 @@ fn with_backups(times: [u64; 3], points: &[i64]) -> Status {
 fn error_says_for_each_member_why_it_cannot_save_a_point() {
     assert!(savers(&status()).unwrap_err().contains("set raft.backup-dir"));
     let mut status = with_backups([0, 7, 7], &[]);
-    status.members[1].backup.points = None;
+    status.members[1].failed = true;
     assert_eq!(savers(&status).unwrap().len(), 1);
     status.members[2].backup.failure = "no room".into();
     let reason = savers(&status).unwrap_err();
     assert!(
-        ["no backup yet", "must be upgraded", "fail: no room"].iter().all(|it| reason.contains(it)),
+        ["no backup yet", "has failed", "fail: no room"].iter().all(|it| reason.contains(it)),
         "{reason}"
     );
 }
@@ -240,7 +239,7 @@ fn one_point_is_due_when_all_members_have_a_new_backup() {
 #[test]
 fn point_is_due_after_the_first_backup_of_a_member_without_points() {
     let (mut schedule, mut status) = (Schedule::default(), with_backups([100, 100, 104], &[101]));
-    status.members[2].backup.points = Some(Vec::new());
+    status.members[2].backup.points = Vec::new();
     schedule.succeeded(PointName::new(0, 0), Some(100), 0);
     assert_eq!(schedule.due(&status, 0), Some(104));
     schedule.succeeded(PointName::new(0, 0), Some(104), 0);
@@ -302,6 +301,6 @@ fn second_group_takes_the_periodic_points_if_the_first_does_not() {
 fn periodic_point_does_not_replace_the_point_after_a_backup() {
     let mut status = with_backups([100; 3], &[]);
     let periodic = PointName::new(105_000, 0).periodic();
-    status.members.iter_mut().for_each(|member| member.backup.points = Some(vec![periodic]));
+    status.members.iter_mut().for_each(|member| member.backup.points = vec![periodic]);
     assert_eq!(Schedule::default().due(&status, 0), Some(100));
 }

@@ -22,7 +22,7 @@ const PAGE_ITEMS: u32 = 128;
 
 /// `SCAN` answers with records, the next cursor (empty at the end), the percent that are done, and the keys that have not
 /// fitted. `STATES` answers with a record for each of its first keys, the `generation` of this group, and the
-/// records of their expiries and evictions. A target of release 0.3 ignores that last word.
+/// records of their expiries and evictions.
 pub fn take(
     server: &mut impl GroupServer,
     generation: u64,

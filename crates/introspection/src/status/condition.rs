@@ -7,8 +7,6 @@ use redisraft_model::status::{Connection, MemberStatus, Status};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     Ready,
-    /// It answers, but its release reports nothing more. It counts as working, or no upgrade could begin.
-    Unknown,
     Down,
     /// It reaches this node, which does not reach it.
     OneWay,
@@ -16,8 +14,6 @@ pub enum Condition {
     Silent,
     /// The leader waits for it to store entries.
     Behind,
-    /// An earlier release does not campaign, and does not say why.
-    Abstains,
     /// The node works as a member, but its clients get no answers.
     Blocked,
     Unhealthy(Problem),
@@ -37,9 +33,7 @@ impl Condition {
             Some(problem) => problem,
             None if reported.health.is_some() && reported.unanswered.is_some() => Condition::Blocked,
             None if reported.health.is_some() => Condition::Ready,
-            None if !reported.is_earlier_release => Condition::Silent,
-            None if reported.abstains => Condition::Abstains,
-            None => Condition::Unknown,
+            None => Condition::Silent,
         }
     }
 
@@ -61,15 +55,11 @@ impl Condition {
         use Contribution::{Leads, Nothing, Votes};
         match self {
             Condition::Ready => (Leads, "ready", "is ready"),
-            Condition::Unknown => {
-                (Leads, "unknown", "answers, and counts as ready: its release does not tell its state")
-            }
             Condition::Blocked => (Leads, "blocked", "does not answer commands"),
             Condition::Down => (Nothing, "down", "does not answer"),
             Condition::OneWay => (Nothing, "cut-off", "is heard, but not reached at its port for peers"),
             Condition::Silent => (Nothing, "silent", "has not told its state lately"),
             Condition::Behind => (Nothing, "behind", "lacks entries of the log"),
-            Condition::Abstains => (Nothing, "stalled", "is stalled, or its dataset is wrong"),
             Condition::Unhealthy(problem) => match problem {
                 Problem::Cloned => (Nothing, "copy", problem.phrase()),
                 Problem::Trouble => (Nothing, "broken", problem.phrase()),

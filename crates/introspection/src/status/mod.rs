@@ -207,8 +207,8 @@ impl<'s> Overview<'s> {
                 Condition::Ready if assessed.member.voting && assessed.member.node_role.declines_vote => {
                     problems.push(format!("{addr} has raft.voter no, and still votes"))
                 }
-                Condition::Ready | Condition::Unknown if assessed.member.has_arrived() => {}
-                Condition::Ready | Condition::Unknown => problems.push(format!("{addr} has no vote yet")),
+                Condition::Ready if assessed.member.has_arrived() => {}
+                Condition::Ready => problems.push(format!("{addr} has no vote yet")),
                 _ => problems.push(assessed.sentence()),
             }
             problems.extend(self.invalid_certificate(assessed));

@@ -44,7 +44,6 @@ impl Overview<'_> {
                 memory,
                 at(assessed, &preflight.doubt),
                 at(assessed, &preflight.degradation),
-                self.slow_fork(assessed),
                 self.wrong_clock(assessed),
             ]
         };
@@ -55,15 +54,6 @@ impl Overview<'_> {
     fn defects(&self) -> BTreeSet<String> {
         let with_data = self.members.iter().filter(|assessed| !assessed.member.node_role.is_witness);
         with_data.filter_map(|assessed| defects::warning(assessed.member.server?)).collect()
-    }
-
-    fn slow_fork(&self, assessed: &AssessedMember) -> Option<String> {
-        let (_, took_ms) = self.status.slow_forks_ms.iter().find(|(id, _)| *id == assessed.member.id)?;
-        Some(format!(
-            "the last fork of {} took {took_ms} ms, and voters of an earlier release do not wait for a fork: upgrade them, \
-             or set raft.election-timeout to three times that",
-            assessed.member.addr
-        ))
     }
 
     /// Why one of the members `stopped` may not come back.

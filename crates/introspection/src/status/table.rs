@@ -29,8 +29,6 @@ pub(super) fn lines(overview: &Overview, own: &Result<(), String>) -> Vec<String
     }
     let mut notes = overview.reasons(own);
     let mut lines = vec![headline(overview, notes.is_empty()), String::new()];
-    let earlier = overview.members.iter().filter(|assessed| assessed.condition == Condition::Unknown);
-    notes.extend(earlier.map(AssessedMember::sentence));
     // No reason against health: a restart node by node may be what makes them equal.
     let differing =
         overview.members.iter().map(|assessed| assessed.member).filter(|member| !member.differs.is_empty());

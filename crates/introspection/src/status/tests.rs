@@ -40,10 +40,6 @@ fn with_dead(mut status: Status, id: usize) -> Status {
     status
 }
 
-fn of_release_0_2() -> Reported {
-    Reported { module: Some("0.2.0".into()), is_earlier_release: true, ..Reported::default() }
-}
-
 fn verdict(status: &Status) -> (usize, Result<(), String>) {
     let overview = Overview::of(status);
     (overview.may_fail(), overview.health(&Ok(())))
@@ -58,7 +54,7 @@ fn each_problem_of_one_member_is_named_and_leaves_the_expected_failure_tolerance
     assert_eq!(verdict(&sound(3)), (1, Ok(())));
     assert_eq!(verdict(&sound(1)), (0, Ok(())), "a node alone has no failure tolerance to lose");
     type Harm = fn(&mut Status);
-    let harms: [(Harm, usize, &str); 10] = [
+    let harms: [(Harm, usize, &str); 9] = [
         (|it| it.members[2].connection = Connection::Disconnected, 0, "does not answer"),
         (|it| it.members[2].failed = true, 0, "does not answer"),
         (|it| it.members[2].is_one_way = true, 0, "is heard, but not reached at its port for peers"),
@@ -67,11 +63,6 @@ fn each_problem_of_one_member_is_named_and_leaves_the_expected_failure_tolerance
         (|it| it.members[2].voting = false, 0, "has no vote yet"),
         (|it| health(it, 2).behind_ms = vec![(3, 5000)], 0, "lacks entries of the log"),
         (|it| health(it, 3).unheard = vec![1], 0, "has no link to host-1:6379"),
-        (
-            |it| it.members[2].reported = Reported { abstains: true, ..of_release_0_2() },
-            0,
-            "is stalled, or its",
-        ),
         (|it| health(it, 3).problem = Some(Problem::Loading), 1, "is loading"),
     ];
     for (harm, failure_tolerance, reason) in harms {
@@ -175,25 +166,23 @@ fn leader_warns_once_if_the_failure_tolerance_stays_at_zero() {
 #[test]
 fn table_says_unknown_where_a_member_reports_nothing() {
     let mut status = with_dead(sound(5), 3);
-    status.members[3].reported = of_release_0_2();
-    status.members[4].reported = Reported { module: None, ..of_release_0_2() };
+    status.members[3].reported = Reported { module: Some("0.6.0".into()), ..Reported::default() };
+    status.members[4].reported = Reported::default();
     status.members[4].server = None;
     let expected = "\
-UNHEALTHY: 5 voters, and 1 more node may fail
+UNHEALTHY: 5 voters, and TOO FEW OF THEM WORK
 
-NODE         ID  ROLE      STATE    LAG      MODULE   SERVER       DISK FREE
-host-1:6379  1   follower  ready    0 ms     0.3.0    redis 8.0.2  50 GiB
-host-2:6379  2   leader    ready    0 ms     0.3.0    redis 8.0.2  50 GiB
-host-3:6379  3   follower  down     unknown  0.3.0    redis 8.0.2  unknown
-host-4:6379  4   follower  unknown  unknown  0.2.0    redis 8.0.2  unknown
-host-5:6379  5   follower  unknown  unknown  unknown  unknown      unknown
+NODE         ID  ROLE      STATE   LAG      MODULE   SERVER       DISK FREE
+host-1:6379  1   follower  ready   0 ms     0.3.0    redis 8.0.2  50 GiB
+host-2:6379  2   leader    ready   0 ms     0.3.0    redis 8.0.2  50 GiB
+host-3:6379  3   follower  down    unknown  0.3.0    redis 8.0.2  unknown
+host-4:6379  4   follower  silent  unknown  0.6.0    redis 8.0.2  unknown
+host-5:6379  5   follower  silent  unknown  unknown  unknown      unknown
 
 * host-3:6379 does not answer
-* host-4:6379 answers, and counts as ready: its release does not tell its state
-* host-5:6379 answers, and counts as ready: its release does not tell its state";
+* host-4:6379 has not told its state lately
+* host-5:6379 has not told its state lately";
     assert_eq!(text(&status), expected);
-    status.members[2].connection = Connection::Connected;
-    assert_eq!(verdict(&status), (2, Ok(())), "or no upgrade could go on");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::tap::Heard;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// An `SPUBLISH` on this channel in a group's log says that messages of another group are missing. Each node then
-/// disconnects its subscribers. No pattern matches a shard channel, so clients of earlier releases see nothing of it.
+/// disconnects its subscribers. No pattern matches a shard channel, so no client sees it.
 pub const GAP_CHANNEL: &[u8] = b"__raft_slots__";
 
 #[derive(Default)]

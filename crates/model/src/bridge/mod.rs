@@ -198,7 +198,7 @@ pub enum AdminRequest {
     ForceTransfer { target: NodeId },
     /// Change the shared users or settings.
     Edit(Edit),
-    /// Commit that all members must know groups, unless that is so already. For the leader.
+    /// Commit that this cluster is a group, unless that is so already. For the leader.
     NeedGroups,
     /// Replace the secret of the cluster.
     RotateSecret,

@@ -73,7 +73,7 @@ impl Members {
         out
     }
 
-    /// As [`Members::encode`], with the line that earlier releases refuse if the cluster `needs_groups`.
+    /// As [`Members::encode`], with the line `NEEDS groups` if the cluster `needs_groups`.
     pub fn encode_with(&self, needs_groups: bool) -> Vec<u8> {
         [&self.encode()[..], if needs_groups { NEEDS_GROUPS } else { &[] }].concat()
     }

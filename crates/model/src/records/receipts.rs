@@ -26,9 +26,6 @@ use std::io::Write;
 
 use redisraft_net::BatchName;
 
-/// The first version of the peer protocol whose nodes give receipts, and hide them from `RAFT.CHANGES`.
-pub const SINCE_VERSION: u32 = 4;
-
 const RECEIPTS: &[u8] = b"raft receipts ";
 const SPLIT: &[u8] = b"raft split ";
 const JOINED: &[u8] = b"raft joined ";

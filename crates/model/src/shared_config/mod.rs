@@ -65,9 +65,8 @@ pub const SETTINGS: [&str; 22] = [
     SWITCH,
 ];
 
-/// The word with which a joiner says that it can read such a log, and the refusal of one that does not.
+/// The last word of a joiner, without which a leader of release 0.6.0 does not let it join such a log.
 pub const JOINS_SHARING: &str = "SHARING";
-pub const JOINER_IS_TOO_OLD: &str = "ERR this cluster's log holds users and settings (raft.share-config), or it is a group: only release 0.3 or later can join it";
 
 /// How a change begins, whatever its numbers.
 pub const START: &[u8] = b"*5\r\n$6\r\nSHARED\r\n";
@@ -179,7 +178,7 @@ impl State {
         Change { version: self.version, is_whole: true, request: EditId::default(), items }
     }
 
-    /// Empty if nothing was ever shared, so that earlier releases can read the snapshot.
+    /// Empty if nothing was ever shared.
     pub fn encode(&self) -> Vec<u8> {
         match self.version {
             0 => Vec::new(),

@@ -21,14 +21,13 @@ pub struct BackupMetadata {
     /// It is taking one, so its peers wait with theirs.
     pub is_busy: bool,
     pub copy: CopyJobStatus,
-    /// The newest restore points in the node's backup directory, oldest first. `None` for releases before 0.5, which
-    /// save no points.
-    pub points: Option<Vec<PointName>>,
+    /// The newest restore points in the node's backup directory, oldest first.
+    pub points: Vec<PointName>,
 }
 
 impl BackupMetadata {
     pub fn newest_point(&self) -> Option<PointName> {
-        self.points.as_ref()?.last().copied()
+        self.points.last().copied()
     }
 }
 

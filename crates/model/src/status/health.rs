@@ -90,16 +90,14 @@ pub struct Health {
 /// All that a member has reported to this node about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reported {
-    /// The version of its module. Release 0.1 reports nothing.
+    /// The version of its module, once its metadata has arrived.
     pub module: Option<String>,
     /// Why its server cannot work; empty if there is no problem.
     pub trouble: String,
     /// One line on a dump that its server's loader has not read; empty if there is none.
     pub unloadable: String,
-    /// It does not campaign. That is all that release 0.2 reports of a stall or of a wrong dataset.
+    /// It does not campaign, because it is stalled or its dataset is wrong.
     pub abstains: bool,
-    /// Its release sends no health report.
-    pub is_earlier_release: bool,
     /// `None` unless they are recent, and of the process that runs now.
     pub health: Option<Health>,
     pub preflight: Preflight,

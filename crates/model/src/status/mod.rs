@@ -289,8 +289,6 @@ pub struct GatewayStatus {
     pub last_report: Option<(String, Vec<String>)>,
     /// The last description that a member has given of its server.
     pub server: Option<crate::server::server_description::ServerDescription>,
-    /// A member runs release 0.4, so the gateway hears neither which keys change nor of most keyspace events.
-    pub hears_no_writes: bool,
     pub distances: Distances,
 }
 
@@ -322,8 +320,6 @@ pub struct Status {
     /// 0 before the node has an id.
     pub node_id: NodeId,
     pub node_role: NodeRole,
-    /// No member is known to be of a release before receipts, whose `RAFT.CHANGES` would show them.
-    pub leader_gives_receipts: bool,
     /// Why this node's server cannot hold the dataset of the log; empty if there is no problem.
     pub trouble: String,
     /// One line about two processes that have one id; empty while none are known.
@@ -359,9 +355,6 @@ pub struct Status {
     pub shares_config: bool,
     /// A committed membership has the line `NEEDS groups`.
     pub needs_groups: bool,
-    /// The nodes whose last fork took a third of the election timeout, each with that time. Empty unless a voter of an
-    /// earlier release would ignore the announced pause.
-    pub slow_forks_ms: Vec<(NodeId, u64)>,
     pub leader_changes: u64,
     pub handover: HandoverStatus,
     /// Refused connections by reason; the reasons are words joined by `_`.

@@ -190,7 +190,7 @@ impl Shortages {
     }
 }
 
-/// The results of a node's preflight checks. They travel in its metadata, where earlier releases ignore them.
+/// The results of a node's preflight checks. They travel in its metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preflight {
     /// The gravest one.

@@ -28,8 +28,7 @@ pub enum Harm {
     OversizedEffects,
 }
 
-/// The bit of a [`PoisonCommand`] that means [`Harm::OversizedEffects`]. Release 0.5.0 reads this bit as part of a position
-/// that no command has, and so treats no command as poison.
+/// The bit of a [`PoisonCommand`] that means [`Harm::OversizedEffects`].
 const OVERSIZED: u64 = 1 << 31;
 
 /// The command that a leader names in its poison report. Its 16 hexadecimal digits stand before [`POISON_REPORT`].

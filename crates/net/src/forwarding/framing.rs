@@ -48,7 +48,7 @@ pub struct Bounds {
 pub enum Framing {
     /// No delimiter begins within the first `searched` bytes.
     Delimited { delimiter: Delimiter, searched: usize },
-    /// One side runs release 0.5.0 or earlier, so each command is trusted to write one reply of RESP.
+    /// The service is `PIPELINE`, so each command is trusted to write one reply of RESP.
     Counted(ReplyEnd),
 }
 

@@ -134,9 +134,9 @@ pub enum BatchOutcome {
     CutShort,
     /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
     Elsewhere { stream_ids: Vec<Bytes> },
-    /// The node's settings or its release do not allow forwarding in this session.
+    /// The node's settings do not allow forwarding in this session.
     Declined,
-    /// The batch is shared, and the server's release does not delimit its answers.
+    /// The batch is shared, and the server cannot delimit its answers yet.
     CannotShare,
     /// The server has refused the connection with this error.
     Refused(String),
@@ -145,8 +145,7 @@ pub enum BatchOutcome {
     /// The connection ended before the replies came. Any of the commands may have been executed.
     Unknown(String),
     /// As `Unknown`, but the batch had a tag, so the log will show the outcome. `nonce` is the connection's nonce.
-    /// `is_delimited` is set if the connection had delimiters. The receipts then give the length of each answer.
-    InDoubt { nonce: Bytes, is_delimited: bool },
+    InDoubt { nonce: Bytes },
 }
 
 /// Invariants: `clients` has the token of each connection that has a socket. A connection that has no command under way, or

@@ -9,18 +9,13 @@
 //!   [<tag>] <command> <command> ..              -> <reply> <reply> ..
 //! ```
 //!
-//! Each service includes those above it:
-//!
 //! | service | the server |
 //! |---|---|
 //! | `PIPELINE` | executes nothing behind a command that it has redirected |
-//! | `RECEIPTS` | understands tags |
-//! | `BATCHES` | takes several batches at a time, may cut a batch short, and names the command in a poison report |
-//! | `DELIMITED` | puts a delimiter behind each answer after the nonce (`framing.rs`). Shared batches need that (P23) |
-//! | `ENDORSED` | understands tags that name an endorser |
+//! | `ENDORSED` | also understands tags, takes several batches at a time, may cut a batch short, names the command in a poison report, and puts a delimiter behind each answer after the nonce (`framing.rs`). Shared batches need that (P23) |
 //!
-//! A server of an earlier release refuses these words, and is asked for the next simpler service. A server of the first
-//! release is sent one command at a time.
+//! A batch without a tag needs only `PIPELINE`. A Redis 7.0 refuses `ENDORSED` until the module can tell who sends a
+//! command, and is then asked for `PIPELINE` too.
 
 use super::answers::{Aside, PoisonCommand};
 use super::framing::{Bounds, Delimiter, Framing};
@@ -81,33 +76,16 @@ pub(super) struct Session {
 }
 
 /// What the server is asked for, or has promised.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Service {
-    Single,
     Pipeline,
-    Receipts,
-    Batches,
-    Delimited,
     Endorsed,
 }
 
 impl Service {
-    /// The service to ask for next if the server does not know this service.
-    fn lesser(self) -> Option<Service> {
-        match self {
-            Service::Single => None,
-            Service::Pipeline => Some(Service::Single),
-            Service::Receipts => Some(Service::Pipeline),
-            Service::Batches => Some(Service::Receipts),
-            Service::Delimited => Some(Service::Batches),
-            Service::Endorsed => Some(Service::Delimited),
-        }
-    }
-
     /// The tag as a server with this service understands it.
     fn understood(self, tag: Option<Tag>) -> Option<Tag> {
-        let tag = tag.filter(|_| self >= Service::Receipts)?;
-        Some(Tag { endorser: tag.endorser.filter(|_| self >= Service::Endorsed), ..tag })
+        tag.filter(|_| self == Service::Endorsed)
     }
 }
 
@@ -214,7 +192,7 @@ impl Session {
         // A tag applies until the next tag, so the server would treat an untagged batch as a part of the last tagged
         // batch. An endorsement must not cover later commands (P26), not even to keep a transaction.
         let is_alike = request.tag.is_some() == self.has_asked;
-        let is_served = !request.is_shared() || self.service >= Service::Delimited;
+        let is_served = !request.is_shared() || self.service == Service::Endorsed;
         if self.step != Step::Command || !is_served || !is_alike && (!request.continues || self.was_endorsed)
         {
             return false;
@@ -345,7 +323,7 @@ impl Session {
                 Failure::Broken(reason) if is_tagged => {
                     log::debug!("lost the connection of forwarded batch {}: {reason}", request.number);
                     let nonce = Bytes::copy_from_slice(&self.nonce);
-                    BatchOutcome::InDoubt { nonce, is_delimited: self.framing.is_delimited() }
+                    BatchOutcome::InDoubt { nonce }
                 }
                 Failure::Broken(reason) => BatchOutcome::Unknown(reason.clone()),
             };
@@ -360,7 +338,7 @@ impl Session {
         let first = self.awaited()?;
         let poison_command = PoisonCommand::of_last_bytes(&self.socket().read_last_bytes(reactor))?;
         let harm = poison_command.harm();
-        if self.service < Service::Batches || poison_command == PoisonCommand::UNNAMED {
+        if self.service == Service::Pipeline || poison_command == PoisonCommand::UNNAMED {
             let is_shared = self.request.as_ref()?.is_shared();
             return (!is_shared).then_some((first, BatchOutcome::Poisoned { position: None, harm }));
         }
@@ -384,11 +362,7 @@ impl Session {
     fn ask_for(&mut self, service: Service) {
         self.service = service;
         match service {
-            Service::Single => self.say(&[b"RAFT.FORWARD"], Step::Nonce),
             Service::Pipeline => self.say(&[b"RAFT.FORWARD", b"PIPELINE"], Step::Nonce),
-            Service::Receipts => self.say(&[b"RAFT.FORWARD", b"RECEIPTS"], Step::Nonce),
-            Service::Batches => self.say(&[b"RAFT.FORWARD", b"BATCHES"], Step::Nonce),
-            Service::Delimited => self.say(&[b"RAFT.FORWARD", b"DELIMITED"], Step::Nonce),
             Service::Endorsed => self.say(&[b"RAFT.FORWARD", b"ENDORSED"], Step::Nonce),
         }
     }
@@ -427,14 +401,11 @@ impl Session {
                     input.advance(next);
                     let is_unknown =
                         matches!(&reply, Reply::Error(text) if text.starts_with("ERR wrong number"));
-                    if let Some(lesser) = self.service.lesser().filter(|_| step == Step::Nonce && is_unknown)
-                    {
-                        if lesser < Service::Delimited
-                            && self.request.as_ref().is_some_and(Forward::is_shared)
-                        {
+                    if step == Step::Nonce && is_unknown && self.service == Service::Endorsed {
+                        if self.request.as_ref().is_some_and(Forward::is_shared) {
                             return Err(Failure::Answered(BatchOutcome::CannotShare));
                         }
-                        self.ask_for(lesser);
+                        self.ask_for(Service::Pipeline);
                         continue;
                     }
                     // A rotation of the secret may have ended while the proof was on its way.
@@ -499,18 +470,17 @@ impl Session {
         }
     }
 
-    /// Sends as many commands as the server takes at a time.
+    /// Sends the commands of the first batch that have not been sent.
     fn send_commands(&mut self, identity: &PeerIdentity) {
         let Forward { commands, forwarded_session, .. } = self.request.as_ref().expect("there is a batch");
-        let end = if self.service == Service::Single { self.answered + 1 } else { commands.len() };
-        let (tag, next) = (self.tag().filter(|_| self.sent == 0), &commands[self.sent..end]);
+        let (tag, next) = (self.tag().filter(|_| self.sent == 0), &commands[self.sent..]);
         self.is_queuing = next.iter().rev().find_map(|it| is_queuing_after(it)).unwrap_or(self.is_queuing);
         self.may_have_left_database |=
             next.iter().filter_map(|it| selected_database(it)).any(|it| it != forwarded_session.database);
         self.was_endorsed |= tag.is_some_and(|tag| tag.endorser.is_some());
         let output = &mut self.socket.as_mut().expect("it is connected").output;
         write_commands(output, tag.map(|tag| tag.on(&self.nonce)), next);
-        (self.step, self.sent) = (Step::Reply, end);
+        (self.step, self.sent) = (Step::Reply, commands.len());
         self.write_appended(identity);
     }
 
@@ -524,9 +494,7 @@ impl Session {
             }
             (_, Reply::Error(text)) if text.starts_with(ONLY_FOR_NODES) => return Err(Failure::Broken(text)),
             (_, Reply::Error(text)) => {
-                let is_declined =
-                    text == DECLINED || wanted.is_publisher() && self.service == Service::Single;
-                return Err(Failure::Answered(if is_declined {
+                return Err(Failure::Answered(if text == DECLINED {
                     BatchOutcome::Declined
                 } else {
                     BatchOutcome::Refused(text)
@@ -534,7 +502,7 @@ impl Session {
             }
             (Step::Nonce, Reply::Bulk(nonce)) => {
                 self.framing =
-                    Framing::new((self.service >= Service::Delimited).then(|| Delimiter::of(&nonce)));
+                    Framing::new((self.service == Service::Endorsed).then(|| Delimiter::of(&nonce)));
                 self.nonce = nonce;
             }
             // A new user or database changes nothing about the protocol, which is RESP2 at first.

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 pub struct BatchName {
     /// A random number of the forwarding process.
     pub origin: u64,
-    /// The key by which that process finds the batch. Release 0.4 puts the id of its client here.
+    /// The key by which that process finds the batch.
     pub client: u64,
     /// The upper half counts the batches of the process. The lower half tells clones apart.
     pub number: u64,
@@ -76,8 +76,7 @@ pub struct Tag {
     pub writes: usize,
     /// The batch may have commands of several clients, and further batches may follow before its replies.
     pub is_shared: bool,
-    /// The one client of a batch that flushes or swaps databases. Only a shared batch names it, because a leader of
-    /// release 0.4 would not understand such a tag.
+    /// The one client of a batch that flushes or swaps databases. Only a shared batch names it.
     pub client_address: Option<SocketAddr>,
     /// A member's process that was in no later term than `term` after all commands of the batch had arrived.
     pub endorser: Option<Incarnation>,

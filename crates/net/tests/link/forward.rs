@@ -112,22 +112,6 @@ fn a_batch_is_sent_at_once_and_ends_at_its_first_redirection() {
 }
 
 #[test]
-fn a_server_of_the_first_release_is_sent_one_command_at_a_time() {
-    let (mut node, (listener, address)) = (Node::new(1), listen());
-    node.links.forward(three_commands(&address));
-    let mut server = accept_from(&listener, &mut node);
-    server.expect(&mut node, GREETING);
-    server.send(b"-ERR wrong number of arguments for 'RAFT.FORWARD' command\r\n");
-    server.expect(&mut node, "*1\r\n$12\r\nRAFT.FORWARD\r\n");
-    let mut server = challenge(server, &mut node);
-    for _ in 0..3 {
-        assert_eq!(server.until(&mut node, |input| input.ends_with(b"v\r\n")), command(&["SET", "k", "v"]));
-        server.send(b"+OK\r\n");
-        assert_eq!(outcome(&mut node, 1), reply("+OK\r\n"));
-    }
-}
-
-#[test]
 fn only_what_may_have_been_executed_is_of_unknown_outcome() {
     let (mut node, (listener, address)) = (Node::new(1), listen());
     node.links.forward(request(1, 1, &address));

@@ -3,16 +3,13 @@
 //! A process that its log has at another peer address dials that address under its own id. If another process answers,
 //! both know. A clone also learns what it is when a peer turns it away. It then says so in its presence, so that no
 //! peer takes it for a node that has moved, even when the original goes down later.
-//!
-//! Nodes of earlier releases believe every caller. So a displaced process hangs up on them until it has waited as long
-//! as a move takes, and a clone does so for good.
 
 use super::claims::TIMEOUT_US;
 use super::view::{Effect, View};
 use redisraft_consensus::NodeId;
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::Members;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// What to do about a clone.
 const REMEDY: &str = "Stop the copy, or make it a cluster of its own with raftlog-tool recover";
@@ -31,8 +28,6 @@ struct Arrival {
     started_us: u64,
     /// Nobody has objected for as long as a move takes, or a leader has been found.
     is_over: bool,
-    /// The peers of earlier releases, which are not dialled meanwhile.
-    avoided: BTreeSet<NodeId>,
 }
 
 #[derive(Default)]
@@ -50,7 +45,6 @@ impl Duplicates {
             former_address,
             started_us: now_us,
             is_over: false,
-            avoided: BTreeSet::new(),
         });
         Duplicates { arrival, ..Duplicates::default() }
     }
@@ -70,10 +64,9 @@ impl Duplicates {
         others.map(|(other, sighting)| (*other, sighting.since_us)).min_by_key(|(_, since_us)| *since_us)
     }
 
-    /// Adds this node's former address to the peers that are dialled, and takes the avoided ones out.
+    /// Adds this node's former address to the peers that are dialled.
     pub fn adjust(&self, own_id: NodeId, peers: &mut BTreeMap<NodeId, String>) {
         if let Some(arrival) = &self.arrival {
-            peers.retain(|id, _| !arrival.avoided.contains(id));
             peers.insert(own_id, arrival.former_address.clone());
         }
     }
@@ -131,15 +124,6 @@ impl Duplicates {
         vec![Effect::PresenceToAll, Effect::Report]
     }
 
-    /// The link to a peer of an earlier release is up. Returns whether this process must hang up on it.
-    pub fn avoid(&mut self, peer: NodeId) -> bool {
-        let avoids = self.may_be_clone();
-        if let Some(arrival) = self.arrival.as_mut().filter(|_| avoids) {
-            arrival.avoided.insert(peer);
-        }
-        avoids
-    }
-
     /// Acts on who answers at the address that the log had for this node. `view.link` is the link to it.
     pub fn check_former_address(&mut self, view: &View) -> Vec<Effect> {
         let answers = view.link.incarnation.filter(|_| view.link.is_connected);
@@ -177,7 +161,6 @@ impl Duplicates {
         let has_waited = view.now_us >= arrival.started_us + TIMEOUT_US;
         if has_waited || is_accepted {
             arrival.is_over = true;
-            arrival.avoided.clear();
         }
         if has_waited && !view.membership.is_displaced() && !self.sightings.contains_key(&view.id) {
             self.arrival = None;

@@ -97,10 +97,6 @@ impl Clones {
         self.duplicates.on_turned_away(view, by, reason)
     }
 
-    pub(super) fn avoid(&mut self, peer: NodeId) -> bool {
-        self.duplicates.avoid(peer)
-    }
-
     pub(super) fn check_former_address(&mut self, view: &View) -> Vec<Effect> {
         self.duplicates.check_former_address(view)
     }
@@ -134,17 +130,6 @@ impl Clones {
                 vec![Effect::NoteWayBack(id, presence)]
             }
             verdict => follow_claim(view, verdict, id, presence.addresses, true),
-        }
-    }
-
-    /// A process of an earlier release announces its addresses.
-    pub(super) fn on_address(&mut self, view: &View, caller: Caller, addresses: Addresses) -> Vec<Effect> {
-        if view.dialled_address(caller.id).is_none() {
-            return vec![Effect::Admit(caller.id, addresses, Basis::LASTING)];
-        }
-        match self.judge(view, caller, &addresses, None) {
-            Verdict::Cloned(reason) => self.turn_away(view, caller, &addresses, reason),
-            verdict => follow_claim(view, verdict, caller.id, addresses, true),
         }
     }
 

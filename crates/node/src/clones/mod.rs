@@ -38,8 +38,6 @@
 //!
 //! If all members move at once, no member knows another's new address. An operator then introduces them to each other
 //! (`relocation.rs`), and the second exception applies.
-//!
-//! Processes of earlier releases name no incarnation, so two of them with one id cannot be told apart.
 
 mod claims;
 mod duplicates;
@@ -50,7 +48,7 @@ mod view;
 
 pub(super) use machine::Clones;
 
-use crate::frames::{Frame, MembershipFrame, Payload, PresenceFrame, kinds};
+use crate::frames::{Frame, Payload, PresenceFrame, kinds};
 use crate::membership::Basis;
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
@@ -58,7 +56,7 @@ use redisraft_consensus::NodeId;
 use redisraft_model::bridge::{Answer, RequestId};
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::location::{Location, Survey};
-use redisraft_net::{Caller, INCARNATIONS_VERSION, NO_INCARNATION};
+use redisraft_net::Caller;
 use relocation::Relocation;
 use view::{Effect, Link, View};
 
@@ -84,10 +82,7 @@ impl Node {
 
     /// Whether the frames of `caller` are those of the node with its id (N10, N11).
     pub(crate) fn counts<W: World>(&self, world: &W, Caller { id, incarnation }: Caller) -> bool {
-        // A process of an earlier release cannot show that its move is committed.
-        let is_blocked = || {
-            incarnation != NO_INCARNATION && self.membership.blocking_entry_of(id, self.committed).is_some()
-        };
+        let is_blocked = || self.membership.blocking_entry_of(id, self.committed).is_some();
         id != self.id && world.incarnation_at(id) == Some(incarnation) && !is_blocked()
     }
 
@@ -116,17 +111,12 @@ impl Node {
         if kinds::Membership::try_from(kind).is_ok() && payload.bytes.is_empty() {
             self.clones.keep_notice(caller, kind, header);
         }
-        let is_old = caller.incarnation == NO_INCARNATION;
-        if !(kind == kinds::Presence::Presence as u8 || is_old && kind == kinds::Membership::MyAddress as u8)
-        {
+        if kind != kinds::Presence::Presence as u8 {
             return;
         }
         match Frame::decode(kind, header, payload) {
             Ok(Frame::Presence(PresenceFrame::Presence(presence))) => {
                 self.ask_clones(world, caller.id, |clones, view| clones.on_presence(view, caller, presence))
-            }
-            Ok(Frame::Membership(MembershipFrame::MyAddress(addresses))) => {
-                self.ask_clones(world, caller.id, |clones, view| clones.on_address(view, caller, addresses))
             }
             _ => self.reports.bad_frames += 1,
         }
@@ -145,17 +135,9 @@ impl Node {
         self.ask_clones(world, self.id, |clones, view| clones.on_turned_away(view, by, reason));
     }
 
-    /// Called when the link to `peer` is up. Returns whether it is to be used.
-    pub(crate) fn may_use_link<W: World>(&mut self, world: &mut W, peer: NodeId) -> bool {
-        if peer == self.id {
-            self.ask_clones(world, self.id, Clones::check_former_address);
-            return false;
-        }
-        let avoids = world.peer_version(peer) < INCARNATIONS_VERSION && self.clones.avoid(peer);
-        if avoids {
-            self.dial(world);
-        }
-        !avoids
+    /// Called when a process has answered at the address that the log had for this node.
+    pub(crate) fn on_former_address_up<W: World>(&mut self, world: &mut W) {
+        self.ask_clones(world, self.id, Clones::check_former_address);
     }
 
     /// Called with each round of presences.

@@ -112,18 +112,13 @@ impl Forks {
             ForkFrame::Busy { number } => self.turns.on_answer(from, number, false),
             ForkFrame::Pause { number, length_us } => self.pauses.on_pause(from, number, length_us, effects),
             ForkFrame::Noted { number } => self.pauses.on_noted(from, number),
-            ForkFrame::Resumed { number, took_us } => self.pauses.on_resumed(from, number, took_us, effects),
+            ForkFrame::Resumed { number, .. } => self.pauses.on_resumed(from, number, effects),
         }
     }
 
     /// The frame that a peer may have missed while its link was down.
     pub fn latest_announcement(&self) -> Option<ForkFrame> {
         self.pauses.latest()
-    }
-
-    /// How long the last fork of each node has taken.
-    pub fn durations_us(&self, own_id: NodeId) -> impl Iterator<Item = (NodeId, u64)> + '_ {
-        self.pauses.durations_us(own_id)
     }
 
     /// When [`Self::turn`] is due.

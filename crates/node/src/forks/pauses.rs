@@ -48,7 +48,8 @@ struct Latest {
 pub(super) struct Pauses {
     own: Latest,
     pause: Option<Pause>,
-    peers: BTreeMap<NodeId, Latest>,
+    /// The number of each peer's latest fork.
+    peers: BTreeMap<NodeId, u64>,
 }
 
 impl Pauses {
@@ -122,26 +123,19 @@ impl Pauses {
 
     /// A repeated announcement postpones nothing further.
     pub fn on_pause(&mut self, from: NodeId, number: u64, length_us: u64, effects: &mut Vec<Effect>) {
-        let latest = self.peers.get(&from);
-        if latest.is_none_or(|latest| latest.number.wrapping_sub(number) > LATE_NUMBERS) {
-            let took_us = latest.and_then(|latest| latest.took_us);
-            self.peers.insert(from, Latest { number, took_us });
+        if self.peers.get(&from).is_none_or(|latest| latest.wrapping_sub(number) > LATE_NUMBERS) {
+            self.peers.insert(from, number);
             effects.push(Effect::AnnouncePause(from, length_us));
         }
         effects.push(Effect::Send(from, ForkFrame::Noted { number }));
     }
 
-    pub fn on_resumed(&mut self, from: NodeId, number: u64, took_us: u64, effects: &mut Vec<Effect>) {
-        let is_late = |latest: &Latest| (1..=LATE_NUMBERS).contains(&latest.number.wrapping_sub(number));
+    pub fn on_resumed(&mut self, from: NodeId, number: u64, effects: &mut Vec<Effect>) {
+        let is_late = |latest: &u64| (1..=LATE_NUMBERS).contains(&latest.wrapping_sub(number));
         if !self.peers.get(&from).is_some_and(is_late) {
-            self.peers.insert(from, Latest { number, took_us: Some(took_us) });
+            self.peers.insert(from, number);
             effects.push(Effect::EndPause(from));
         }
-    }
-
-    pub fn durations_us(&self, own_id: NodeId) -> impl Iterator<Item = (NodeId, u64)> + '_ {
-        let all = self.peers.iter().map(|(id, latest)| (*id, latest)).chain([(own_id, &self.own)]);
-        all.filter_map(|(id, latest)| Some((id, latest.took_us?)))
     }
 
     pub fn deadline_us(&self) -> u64 {

@@ -269,7 +269,6 @@ fn the_first_slow_fork_waits_until_the_peers_have_noted_it() {
     trio.pass(0);
     for id in 0..3 {
         assert_eq!(trio.announced_pauses(id), [Effect::AnnouncePause(0, 20_200_000), Effect::EndPause(0)]);
-        assert!(trio.nodes[id].forks.durations_us(id as u64).eq([(0, 2_000_000)]));
     }
 }
 

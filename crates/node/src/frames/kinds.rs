@@ -1,4 +1,4 @@
-//! The kinds of frames: the number of each on the wire, and the protocol version that introduced it.
+//! The kinds of frames: the number of each on the wire, and the lowest protocol version still in use that has it.
 //!
 //! A released kind never changes its number or its form. A peer is never sent a kind of a later version than its own.
 
@@ -30,7 +30,7 @@ macro_rules! kinds {
             }
 
             impl $family {
-                /// The protocol version that introduced this kind.
+                /// The lowest protocol version that has this kind.
                 pub fn since(self) -> u32 {
                     match self {
                         $(Self::$kind => $version,)+
@@ -54,45 +54,45 @@ macro_rules! kinds {
 
 kinds! {
     Raft {
-        PreVote = 1 since 1,
-        PreVoteReply = 2 since 1,
-        Vote = 3 since 1,
-        VoteReply = 4 since 1,
-        Append = 5 since 1,
-        Appended = 6 since 1,
-        Refused = 7 since 1,
-        TimeoutNow = 8 since 1,
-        Forgot = 9 since 1,
-        Remember = 10 since 1,
-        Missing = 11 since 1,
+        PreVote = 1 since 4,
+        PreVoteReply = 2 since 4,
+        Vote = 3 since 4,
+        VoteReply = 4 since 4,
+        Append = 5 since 4,
+        Appended = 6 since 4,
+        Refused = 7 since 4,
+        TimeoutNow = 8 since 4,
+        Forgot = 9 since 4,
+        Remember = 10 since 4,
+        Missing = 11 since 4,
     }
     Entry {
-        Fetch = 32 since 1,
-        Fetched = 33 since 1,
+        Fetch = 32 since 4,
+        Fetched = 33 since 4,
     }
     Membership {
-        MyAddress = 48 since 1,
-        RemoveMe = 49 since 1,
-        RemoveRefused = 50 since 1,
-        YouWereRemoved = 51 since 1,
-        AddressOf = 52 since 1,
-        NodeMetadata = 53 since 2,
+        MyAddress = 48 since 4,
+        RemoveMe = 49 since 4,
+        RemoveRefused = 50 since 4,
+        YouWereRemoved = 51 since 4,
+        AddressOf = 52 since 4,
+        NodeMetadata = 53 since 4,
     }
     Snapshot {
-        Offer = 64 since 1,
-        Want = 65 since 1,
-        Part = 66 since 1,
+        Offer = 64 since 4,
+        Want = 65 since 4,
+        Part = 66 since 4,
     }
     Read {
-        Ask = 80 since 1,
-        Index = 81 since 1,
+        Ask = 80 since 4,
+        Index = 81 since 4,
     }
     Comparison {
-        Compare = 96 since 2,
-        Digest = 97 since 2,
-        Differs = 98 since 2,
-        Renew = 99 since 2,
-        Values = 100 since 3,
+        Compare = 96 since 4,
+        Digest = 97 since 4,
+        Differs = 98 since 4,
+        Renew = 99 since 4,
+        Values = 100 since 4,
         Overruled = 109 since 5,
     }
     Slices {
@@ -102,8 +102,8 @@ kinds! {
         Differs = 104 since 4,
     }
     Presence {
-        Presence = 112 since 3,
-        Duplicate = 113 since 3,
+        Presence = 112 since 4,
+        Duplicate = 113 since 4,
     }
     Fork {
         Ask = 120 since 4,
@@ -126,18 +126,18 @@ kinds! {
         Crashes = 140 since 5,
     }
     Sharing {
-        Ask = 160 since 3,
-        Outcome = 161 since 3,
-        Check = 162 since 3,
-        Checked = 163 since 3,
-        Profile = 164 since 3,
+        Ask = 160 since 4,
+        Outcome = 161 since 4,
+        Check = 162 since 4,
+        Checked = 163 since 4,
+        Profile = 164 since 4,
     }
     Rotation {
-        Rotate = 176 since 3,
-        Rotated = 177 since 3,
-        Ask = 178 since 3,
-        Held = 179 since 3,
-        Order = 180 since 3,
+        Rotate = 176 since 4,
+        Rotated = 177 since 4,
+        Ask = 178 since 4,
+        Held = 179 since 4,
+        Order = 180 since 4,
     }
 }
 

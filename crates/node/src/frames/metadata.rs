@@ -46,14 +46,12 @@ pub struct NodeMetadata {
     pub node_role: NodeRole,
     pub preflight: Preflight,
     pub unanswered: Option<Unanswered>,
-    /// What the gateways that tap the node want logged. `None` from release 0.4, which logs no notifications.
-    pub notifications: Option<Demand>,
+    /// What the gateways that tap the node want logged.
+    pub notifications: Demand,
     /// The gateways that report to this node, if it leads.
     pub gateways: Arc<Gateways>,
-    /// `None` from releases before 0.5.
+    /// `None` until the node has measured something.
     pub timings: Option<Arc<Timings>>,
-    /// As a leader it answers each request for a read index, and not only a node's newest. `false` before release 0.6.
-    pub answers_each_ask: bool,
     pub losses: Losses,
 }
 
@@ -67,9 +65,7 @@ impl NodeMetadata {
         let server = self.server.map_or(String::new(), |server| server.to_string());
         let trouble = truncated(&self.trouble, MAX_TROUBLE_BYTES).replace(char::is_control, " ");
         let abstains = if self.abstains { "yes" } else { "no" };
-        let NodeMetadata { module, node_role, .. } = self;
-        // A leader of release 0.2 knows no node roles, but gives no vote to a learner that has executed nothing.
-        let applied = if node_role.declines_vote { 0 } else { self.applied };
+        let NodeMetadata { module, applied, node_role, .. } = self;
         let mut text = format!(
             "server={server}\nmodule={module}\napplied={applied}\ntrouble={trouble}\nabstains={abstains}"
         );
@@ -79,25 +75,22 @@ impl NodeMetadata {
         if self.has_sentinel_clients {
             text += "\nsentinel_clients=yes";
         }
-        if self.answers_each_ask {
-            text += "\nanswers_each_ask=yes";
-        }
+        // Without this line, release 0.6.0 sends one request for a read index at a time.
+        text += "\nanswers_each_ask=yes";
         if !self.job_token.is_empty() {
             text += &format!("\nrestore_voucher={}", self.job_token);
         }
-        text.extend(self.notifications.map(|demand| format!("\nnotifications={}", demand.to_number())));
+        text += &format!("\nnotifications={}", self.notifications.to_number());
         if node_role.is_witness {
             text += "\nwitness=yes";
         }
         if node_role.declines_vote {
-            text += &format!("\nvoter=no\nexecuted={}", self.applied);
+            text += "\nvoter=no";
         }
         let Preflight { ineligibility, restart_risk, certificates, shortages, doubt, degradation } =
             &self.preflight;
         if node_role.priority != 0 {
-            // A leader of release 0.3 does not know of ineligibility, and must not prefer a node that is ineligible.
-            let key = if ineligibility.is_some() { "idle_priority" } else { "priority" };
-            text += &format!("\n{key}={}", node_role.priority);
+            text += &format!("\npriority={}", node_role.priority);
         }
         text.extend(ineligibility.map(|ineligibility| format!("\nobstacle={}", ineligibility.word())));
         let unanswered = self.unanswered.as_ref().map(Unanswered::to_words).unwrap_or_default();
@@ -127,10 +120,8 @@ impl NodeMetadata {
                 let failure = truncated(&copy.failure, MAX_TROUBLE_BYTES).replace(char::is_control, " ");
                 text += &format!("\nbackup_copy_time={}\nbackup_copy_failure={failure}", copy.time);
             }
-            if let Some(points) = points {
-                text += "\nbackup_points=";
-                text += &points.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-            }
+            text += "\nbackup_points=";
+            text += &points.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
         }
         for GatewayMetadata { address, module, server, clients, near } in &self.gateways.listed {
             let server = server.map_or(String::new(), |server| server.to_string());
@@ -159,6 +150,7 @@ impl NodeMetadata {
             match key {
                 "server" => metadata.server = value.parse().ok(),
                 "module" => metadata.module = value.to_string(),
+                // Release 0.6.0 also writes `executed` and `idle_priority`.
                 "applied" | "executed" => metadata.applied = value.parse().ok()?,
                 "witness" => metadata.node_role.is_witness = value == "yes",
                 "voter" => metadata.node_role.declines_vote = value == "no",
@@ -183,8 +175,7 @@ impl NodeMetadata {
                 "abstains" => metadata.abstains = value == "yes",
                 "sentinel_port" => metadata.sentinel_port = value.parse().ok()?,
                 "sentinel_clients" => metadata.has_sentinel_clients = value == "yes",
-                "answers_each_ask" => metadata.answers_each_ask = value == "yes",
-                "notifications" => metadata.notifications = Some(Demand::of_number(value.parse().ok()?)),
+                "notifications" => metadata.notifications = Demand::of_number(value.parse().ok()?),
                 "restore_voucher" => metadata.job_token = truncated(value, MAX_TROUBLE_BYTES).to_string(),
                 "backup_interval" => metadata.backup.interval_secs = value.parse().ok()?,
                 "backup_last_time" => metadata.backup.last_time = value.parse().ok()?,
@@ -196,7 +187,7 @@ impl NodeMetadata {
                 "backup_busy" => metadata.backup.is_busy = value == "1",
                 "backup_points" => {
                     let names = value.split(' ').filter_map(|name| name.parse().ok());
-                    metadata.backup.points = Some(names.take(REPORTED_POINTS).collect())
+                    metadata.backup.points = names.take(REPORTED_POINTS).collect()
                 }
                 "gateway" => add_gateway(&mut Arc::make_mut(&mut metadata.gateways).listed, value)?,
                 "gateway_near" => {
@@ -277,10 +268,10 @@ mod tests {
                 failure: "no room".into(),
                 is_busy: true,
                 copy: CopyJobStatus { time: 6, failure: "late".into() },
-                points: Some(vec![PointName::new(5000, 1), PointName::new(6000, 2)]),
+                points: vec![PointName::new(5000, 1), PointName::new(6000, 2)],
             },
             job_token: "5f".into(),
-            notifications: Some(Demand::of_number(u64::MAX)),
+            notifications: Demand::of_number(u64::MAX),
             node_role: NodeRole { is_witness: true, declines_vote: true, priority: 7 },
             preflight: Preflight {
                 ineligibility: Some(Ineligibility::Clients),
@@ -293,7 +284,6 @@ mod tests {
             unanswered: Some(Unanswered::Forwarded("no answer within 3000 ms".into())),
             gateways: Arc::new(Gateways { listed: vec![gateway(server), gateway(None)], unlisted: 3 }),
             timings: Some(Arc::default()),
-            answers_each_ask: true,
             losses: Losses { acknowledged: 3, open: vec![Loss { number: 9, text: "rename of a b".into() }] },
         }
     }
@@ -316,7 +306,6 @@ mod tests {
     #[test]
     fn decoding_returns_the_metadata_that_was_encoded() {
         let metadata = all_metadata();
-        assert!(!metadata.to_text().contains("\npriority="), "release 0.3 would prefer it");
         assert_eq!(NodeMetadata::from_text(&metadata.to_text()), Some(metadata.clone()));
         assert_eq!(
             NodeMetadata::from_text(&NodeMetadata::default().to_text()),
@@ -325,19 +314,6 @@ mod tests {
         let long = NodeMetadata { trouble: "é\n".repeat(MAX_TROUBLE_BYTES), ..metadata };
         let read = NodeMetadata::from_text(&long.to_text()).expect("one line, of a limited length");
         assert!(read.trouble.starts_with("é é ") && read.trouble.len() <= MAX_TROUBLE_BYTES);
-    }
-
-    #[test]
-    fn release_0_2_finds_that_a_node_which_declines_a_vote_has_executed_nothing() {
-        let metadata = NodeMetadata {
-            applied: 9,
-            node_role: NodeRole { declines_vote: true, ..NodeRole::default() },
-            ..NodeMetadata::default()
-        };
-        assert_eq!(
-            metadata.to_text().lines().filter(|line| line.starts_with("applied=")).collect::<Vec<_>>(),
-            ["applied=0"]
-        );
     }
 
     #[test]

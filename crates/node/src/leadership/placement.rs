@@ -131,12 +131,13 @@ impl Placement {
     }
 }
 
-/// Whether the peer would serve at once, and stay the leader. Releases that send no health report show less of that.
+/// Whether the peer would serve at once, and stay the leader.
 fn is_fit(view: &View, peer: &Peer, reported: &Reported) -> bool {
     let is_up = |id: &NodeId| *id == view.id || view.reachable_peer(*id).is_some();
-    let is_sound = reported.health.as_ref().map_or(reported.is_earlier_release, |health| {
-        health.problem.is_none() && !health.unheard.iter().any(is_up)
-    });
+    let is_sound = reported
+        .health
+        .as_ref()
+        .is_some_and(|health| health.problem.is_none() && !health.unheard.iter().any(is_up));
     peer.is_current
         && is_sound
         && !peer.is_troubled

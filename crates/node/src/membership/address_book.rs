@@ -24,11 +24,6 @@ pub(crate) struct Basis {
     pub as_of: Position,
 }
 
-impl Basis {
-    /// For a process of an earlier release, which does not say where its log ends.
-    pub const LASTING: Basis = Basis { overrides: None, as_of: Position { index: u64::MAX, term: u64::MAX } };
-}
-
 /// Orders logs as elections do.
 pub(crate) fn rank(last: Position) -> (u64, u64) {
     (last.term, last.index)

@@ -12,7 +12,6 @@ use crate::frames::MembershipFrame;
 use redisraft_consensus::{Index, NodeId, Raft, Role};
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::settings::Settings;
-use redisraft_net::{Incarnation, NO_INCARNATION};
 
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
@@ -63,14 +62,8 @@ impl ClusterMembership {
         peers.filter(|id| !self.history.was_removed(*id, committed)).collect()
     }
 
-    /// Handles the addresses that node `id` has announced. It counts, so `process` answers where it was dialled so far.
-    pub(super) fn on_announcement(
-        &mut self,
-        view: View,
-        id: NodeId,
-        process: Option<Incarnation>,
-        addresses: Addresses,
-    ) -> Vec<Effect> {
+    /// Handles the addresses that node `id` has announced. It counts, so it answers where it was dialled so far.
+    pub(super) fn on_announcement(&mut self, view: View, id: NodeId, addresses: Addresses) -> Vec<Effect> {
         let mut effects = Vec::new();
         // Use the latest membership: nothing is known to be committed after a restart, and members may need each
         // other to make progress.
@@ -78,10 +71,7 @@ impl ClusterMembership {
         if in_log.is_some_and(|member| !member.is_at(&addresses)) {
             effects = self.relay(view, id, addresses.clone());
         }
-        let basis = match process {
-            Some(NO_INCARNATION) => Basis::LASTING,
-            _ => Basis { overrides: in_log.map(|member| member.peer_address.clone()), ..Basis::default() },
-        };
+        let basis = Basis { overrides: in_log.map(|member| member.peer_address.clone()), ..Basis::default() };
         effects.extend(self.admit(view, id, addresses, basis));
         effects
     }

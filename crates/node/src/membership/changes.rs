@@ -38,10 +38,9 @@ pub(crate) enum Change {
     Remove(Removal),
     /// Moves one member, or several that have taken each other's addresses.
     Move(Vec<Move>),
-    /// Logs `NEEDS groups`, and stays queued until that is committed. It waits until `wait_until_us` to hear all members.
+    /// Logs `NEEDS groups`, and stays queued until that is committed.
     NeedGroups {
         request_id: RequestId,
-        wait_until_us: u64,
     },
 }
 
@@ -58,7 +57,7 @@ impl fmt::Display for Change {
                 write!(f, "node {id} is removed: an empty node has its address, and replaces it")
             }
             Change::Remove(Removal { id, .. }) => write!(f, "node {id} is removed"),
-            Change::NeedGroups { .. } => f.write_str("all members need release 0.3 from now on, for groups"),
+            Change::NeedGroups { .. } => f.write_str("this cluster is a group from now on"),
             Change::Move(moves) => {
                 let lines = moves.iter().map(|Move { id, addresses: Addresses { clients, peers } }| {
                     format!("node {id} moves to {clients}, for the other nodes {peers}")
@@ -226,11 +225,10 @@ impl Node {
     }
 
     pub(crate) fn on_need_groups<W: World>(&mut self, world: &mut W, request_id: RequestId) {
-        let wait_until_us = self.wait_until_us(world.now_us());
         if self.raft.role() != Role::Leader {
             world.bridge().answer(request_id, self.not_leader());
         } else if self.membership.changes.have_room() {
-            self.membership.changes.push(Change::NeedGroups { request_id, wait_until_us });
+            self.membership.changes.push(Change::NeedGroups { request_id });
         } else {
             world.bridge().answer(request_id, Answer::Refused(too_many()));
         }
@@ -377,11 +375,7 @@ impl Node {
             Change::NeedGroups { .. } if self.membership.needs.groups_at(self.committed) => {
                 return Next::Done;
             }
-            Change::NeedGroups { wait_until_us, .. } => {
-                if let Some(reason) = self.groups_blocker(world) {
-                    return if world.now_us() < *wait_until_us { Next::Wait } else { Next::Refuse(reason) };
-                }
-            }
+            Change::NeedGroups { .. } => {}
             Change::Move(moves) => {
                 for Move { id, addresses } in moves {
                     let Some(member) = members.0.get_mut(id) else { return Next::Done };

@@ -14,8 +14,6 @@ pub(super) struct View<'a> {
     pub committed: Index,
     /// A promotion of this learner can be queued now.
     pub may_promote: bool,
-    /// Its release sends metadata. If not, its log must suffice.
-    pub sends_metadata: bool,
     pub metadata: Option<&'a NodeMetadata>,
 }
 
@@ -39,9 +37,6 @@ impl Learners {
 
     /// Whether the learner's server has reached its goal.
     fn has_executed(&mut self, id: NodeId, view: &View) -> bool {
-        if !view.sends_metadata {
-            return true;
-        }
         let goal = *self.goals.entry(id).or_insert(view.committed);
         view.metadata.is_some_and(|metadata| metadata.applied >= goal && metadata.trouble.is_empty())
     }

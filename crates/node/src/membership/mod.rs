@@ -29,7 +29,7 @@ mod removal;
 mod removed;
 mod replacement;
 
-use crate::frames::{Frame, MembershipFrame, kinds};
+use crate::frames::{Frame, MembershipFrame};
 use crate::{Node, World};
 use address_book::AddressBook;
 pub(super) use address_book::{Basis, rank};
@@ -38,7 +38,6 @@ use changes::{Change, Changes};
 use history::History;
 use learners::Learners;
 pub(super) use needs::Needs;
-use needs::Release;
 use redisraft_consensus::{Index, NodeId, Position};
 use redisraft_model::bridge::Answer;
 use redisraft_model::cluster::address::Addresses;
@@ -168,10 +167,7 @@ impl Node {
     ) {
         match notice {
             MembershipFrame::MyAddress(addresses) => {
-                let process = world.incarnation_at(from);
-                self.announce(world, |membership, view| {
-                    membership.on_announcement(view, from, process, addresses)
-                })
+                self.announce(world, |membership, view| membership.on_announcement(view, from, addresses))
             }
             MembershipFrame::AddressOf { id, addresses } => self.on_relayed_claim(world, id, addresses),
             MembershipFrame::RemoveMe => self.on_remove_me(world, from),
@@ -235,30 +231,15 @@ impl Node {
     }
 
     /// The core reports that a learner's log has caught up. It repeats this until the learner votes.
-    pub(crate) fn learner_ready<W: World>(&mut self, world: &W, id: NodeId) {
+    pub(crate) fn learner_ready(&mut self, id: NodeId) {
         let view = learners::View {
             committed: self.committed,
             may_promote: self.membership.changes.may_promote(id),
-            sends_metadata: world.peer_version(id) >= kinds::Membership::NodeMetadata.since(),
             metadata: self.peers.metadata_of(id),
         };
         if self.membership.learners.is_ready(id, &view) {
             self.membership.changes.push(Change::Promote { id });
         }
-    }
-
-    /// Names a member that this leader does not know to understand `NEEDS groups`.
-    fn groups_blocker<W: World>(&self, world: &W) -> Option<String> {
-        self.members().0.iter().filter(|(id, _)| **id != self.id).find_map(|(&id, member)| {
-            let release = Release {
-                id,
-                address: &member.address,
-                may_be_up: self.may_be_up(id, world.now_us()),
-                version: world.peer_version(id),
-                metadata: self.peers.metadata_of(id),
-            };
-            release.groups_blocker()
-        })
     }
 
     /// The member that `joiner` would replace, and what keeps it from that.

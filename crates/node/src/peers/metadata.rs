@@ -66,7 +66,7 @@ impl View<'_> {
             node_role: metadata.node_role,
             preflight: &metadata.preflight,
             unanswered: metadata.unanswered.as_ref(),
-            notifications: metadata.notifications.unwrap_or_default(),
+            notifications: metadata.notifications,
             gateways: &metadata.gateways,
             timings: &metadata.timings,
             losses: &metadata.losses,
@@ -89,10 +89,9 @@ impl View<'_> {
             node_role: self.node_role,
             preflight: self.preflight.clone(),
             unanswered: self.unanswered.cloned(),
-            notifications: Some(self.notifications),
+            notifications: self.notifications,
             gateways: self.gateways.clone(),
             timings: self.timings.clone(),
-            answers_each_ask: true,
             losses: self.losses.clone(),
         }
     }

@@ -12,9 +12,7 @@ mod reach;
 mod records;
 mod warnings;
 
-use crate::frames::{
-    EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame, kinds,
-};
+use crate::frames::{EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame};
 use crate::limits::MEMORY_SEGMENT_MAX_BYTES;
 use crate::timeline::taps::DEMAND_US;
 use crate::{Node, World, forks};
@@ -149,7 +147,6 @@ impl Node {
                 trouble: self.server.trouble.clone(),
                 unloadable: self.snapshots.unloadable.report().into(),
                 abstains: self.abstains(),
-                is_earlier_release: false,
                 health: Some(self.own_health(world)),
                 preflight,
                 unanswered: self.unanswered().cloned(),
@@ -163,7 +160,6 @@ impl Node {
             trouble: metadata.map_or(String::new(), |metadata| metadata.trouble.clone()),
             unloadable: metadata.map_or(String::new(), |metadata| metadata.unloadable.clone()),
             abstains: metadata.is_some_and(|metadata| metadata.abstains),
-            is_earlier_release: world.peer_version(id) < kinds::Presence::Presence.since(),
             health: self.peers.records.health_of(id, world.incarnation_at(id), world.now_us()).cloned(),
             preflight,
             unanswered: metadata.and_then(|metadata| metadata.unanswered.clone()),
@@ -517,15 +513,6 @@ impl Node {
         }
     }
 
-    /// See [`Status::slow_forks_ms`](redisraft_model::status::Status::slow_forks_ms).
-    pub(crate) fn slow_forks_ms<W: World>(&self, world: &W) -> Vec<(NodeId, u64)> {
-        let is_earlier =
-            |id: &NodeId| *id != self.id && world.incarnation_at(*id).is_some() && !world.knows_forks(*id);
-        let durations_ms = self.forks.durations_us(self.id).map(|(id, took_us)| (id, took_us / 1000));
-        let slow = durations_ms.filter(|(_, took_ms)| *took_ms >= self.settings.election_timeout_ms / 3);
-        slow.filter(|_| self.raft.membership().voters.iter().any(is_earlier)).collect()
-    }
-
     fn has_child(&self) -> bool {
         self.snapshots.has_child()
             || self.repair.datasets.is_computing()
@@ -535,7 +522,7 @@ impl Node {
     fn forks_view<W: World>(&self, world: &mut W) -> forks::View {
         let now_us = world.now_us();
         let peer = |id: &NodeId| {
-            (*id != self.id && world.knows_forks(*id)).then(|| forks::Peer {
+            (*id != self.id).then(|| forks::Peer {
                 id: *id,
                 is_up: world.peer_report(*id).connected && !self.has_failed(*id),
                 is_paused: self.raft.is_pausing(now_us, *id),

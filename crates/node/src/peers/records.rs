@@ -90,7 +90,7 @@ impl Records {
         self.0.retain(|id, record| peers.contains_key(id) || record.metadata.is_some());
     }
 
-    /// The latest metadata of `peer`, or `None` if it has sent none, as with release 0.1.
+    /// The latest metadata of `peer`, or `None` if it has sent none.
     pub fn metadata_of(&self, peer: NodeId) -> Option<&NodeMetadata> {
         self.0.get(&peer)?.metadata.as_ref()
     }
@@ -98,7 +98,7 @@ impl Records {
     /// The notifications that the peers' gateways want logged. Only peers that were heard since `since_us` count.
     pub(super) fn notification_demands(&self, since_us: u64) -> impl Iterator<Item = Demand> + '_ {
         let heard = self.0.values().filter(move |record| record.heard_us >= Some(since_us));
-        heard.filter_map(|record| record.metadata.as_ref()?.notifications)
+        heard.filter_map(|record| Some(record.metadata.as_ref()?.notifications))
     }
 
     pub(super) fn have_sentinel_clients(&self) -> bool {

@@ -30,7 +30,7 @@ use super::replaced::{Replaced, replaced_name};
 use super::slices::{self, Effect, Slices};
 use super::verdict::{Known, consequence, judge};
 use super::versions::all_trust_the_leader;
-use crate::frames::{ComparisonFrame, Frame, SliceFrame, kinds};
+use crate::frames::{ComparisonFrame, Frame, SliceFrame};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use redisraft_consensus::{Index, Input, NodeId, Position, Role};
@@ -155,6 +155,11 @@ pub(crate) struct Comparisons {
 }
 
 impl Comparisons {
+    #[cfg(test)]
+    pub fn do_without_slices(&mut self) {
+        self.slices.give_up(redisraft_model::dataset::slices::Unread::Unable, 0);
+    }
+
     pub fn new(seed: u64) -> Comparisons {
         Comparisons { slices: Slices::new(seed), ..Comparisons::default() }
     }
@@ -328,7 +333,7 @@ impl Node {
         if now_us < next_us {
             return Ok(());
         }
-        if !is_asked && self.all_read_slices(world) {
+        if !is_asked && !self.repair.datasets.slices.is_unable() {
             self.repair.datasets.next_us = Some(now_us + period_us);
             self.repair.datasets.interval = Some(Interval { began_us: now_us, length_us: period_us });
             return Ok(());
@@ -359,15 +364,6 @@ impl Node {
         Ok(())
     }
 
-    /// A member that has never answered, such as one that is joining, has an unknown release and does not count.
-    fn all_read_slices<W: World>(&self, world: &W) -> bool {
-        let is_older = |id: &NodeId| {
-            world.peer_version(*id) < kinds::Slices::Read.since() && world.incarnation_at(*id).is_some()
-        };
-        !self.repair.datasets.slices.is_unable()
-            && !self.members().0.keys().filter(|id| **id != self.id).any(is_older)
-    }
-
     fn pump_slices<W: World>(&mut self, world: &mut W, now_us: u64) -> Result<(), Fatal> {
         let (interval_us, leads) =
             (self.settings.digest_interval_secs * 1_000_000, self.raft.role() == Role::Leader);
@@ -379,7 +375,7 @@ impl Node {
         let view = slices::View {
             id: self.id,
             now_us,
-            epoch: epoch.filter(|_| self.all_read_slices(world)),
+            epoch: epoch.filter(|_| !self.repair.datasets.slices.is_unable()),
             members: self.members_with_data(world),
             last: self.raft.last().index,
             leader_prevails: all_trust_the_leader(self, world),
@@ -483,10 +479,7 @@ impl Node {
         let Some(comparison) = current.filter(|comparison| comparison.attempt == attempt) else { return };
         comparison.at = Some(at);
         for peer in self.members().0.keys().copied().filter(|id| *id != self.id).collect::<Vec<_>>() {
-            match world.peer_version(peer) >= kinds::Comparison::Compare.since() {
-                true => world.send(peer, Frame::Comparison(ComparisonFrame::Compare { at })),
-                false => self.repair.datasets.take_digest(peer, at, None),
-            }
+            world.send(peer, Frame::Comparison(ComparisonFrame::Compare { at }));
         }
     }
 
@@ -769,7 +762,7 @@ mod tests {
         assert_eq!(Vec::from_iter(comparison.digests.into_values()), [own, own, None, None]);
     }
 
-    /// A node of release 0.2 sends no values.
+    /// The values of a node may be lost on the way.
     #[test]
     fn values_of_modules_count_only_if_all_nodes_read_them_alike() {
         for (readers, counts) in

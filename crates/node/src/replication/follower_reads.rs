@@ -19,7 +19,7 @@
 //! Readers of `RAFT.CHANGES` share these requests, and need only the index. For them a leader asks itself.
 
 use super::LocalServer;
-use super::read_requests::{Leader, ReadRequests};
+use super::read_requests::ReadRequests;
 use super::role::{Following, ServerRole};
 use crate::frames::{Frame, ReadFrame, ReadRequest};
 use crate::{Fatal, Node, World};
@@ -228,9 +228,8 @@ impl Node {
             reads.requests.give_up();
             return None;
         };
-        let answers_each = self.peers.metadata_of(id).is_some_and(|leader| leader.answers_each_ask);
         let (wanted, timeout_us) = ((through, reads.wanted), self.settings.request_timeout_ms * 1000);
-        let number = reads.requests.poll(Leader { id, answers_each }, wanted, world.now_us(), timeout_us)?;
+        let number = reads.requests.poll(id, wanted, world.now_us(), timeout_us)?;
         Some((id, ReadFrame::Ask(ReadRequest { nonce: reads.nonce, number })))
     }
 }
@@ -241,7 +240,7 @@ mod tests {
 
     /// Asks for the reads up to `through`, and returns the request.
     fn ask(reads: &mut FollowerReads, through: u64) -> ReadRequest {
-        let number = reads.requests.poll(Leader { id: 2, answers_each: false }, (through, 0), 0, 1);
+        let number = reads.requests.poll(2, (through, 0), 0, 1);
         ReadRequest { nonce: reads.nonce, number: number.expect("no request is under way") }
     }
 

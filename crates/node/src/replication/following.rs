@@ -5,7 +5,7 @@ use super::feed::{CHUNK_BYTES, Feed, WINDOW_BYTES};
 use super::role::{DatasetPosition, Following, Idle, ServerRole};
 use super::rollback::{self, Leader, Rollback};
 use super::translator::Payloads;
-use crate::frames::{Frame, RollbackFrame, kinds};
+use crate::frames::{Frame, RollbackFrame};
 use crate::{Fatal, Node, World};
 use redisraft_consensus::{Index, Role};
 use redisraft_model::bridge::ToMain;
@@ -216,7 +216,6 @@ impl Node {
         let leader = match self.raft.leader() {
             None => Leader::Unknown,
             Some(id) if id == self.id => Leader::ThisNode,
-            Some(id) if world.peer_version(id) < kinds::Rollback::Ask.since() => Leader::OfEarlierRelease,
             Some(id) => Leader::Other(id),
         };
         let (term, commit) = (self.raft.term(), self.raft.commit());

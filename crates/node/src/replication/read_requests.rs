@@ -1,8 +1,7 @@
 //! A node's requests for a read index that are under way.
 //!
 //! A request covers all reads that arrived before it was first sent, so its answer also ends all earlier requests. Across
-//! a distance several are under way, if the leader answers each. A leader of an earlier release keeps only a node's newest
-//! request, and would never answer if each were replaced during its round.
+//! a distance several are under way.
 
 use redisraft_consensus::NodeId;
 use redisraft_consensus::pacing::Pacing;
@@ -14,13 +13,6 @@ struct Request {
     /// The last read that the request covers.
     through: u64,
     first_sent_us: u64,
-}
-
-/// The leader that is asked.
-#[derive(Clone, Copy)]
-pub(super) struct Leader {
-    pub id: NodeId,
-    pub answers_each: bool,
 }
 
 #[derive(Default)]
@@ -60,12 +52,12 @@ impl ReadRequests {
     /// `wanted`.
     pub fn poll(
         &mut self,
-        leader: Leader,
+        leader: NodeId,
         (through, wanted): (u64, u64),
         now_us: u64,
         timeout_us: u64,
     ) -> Option<u64> {
-        let window = if leader.answers_each { self.pacing.window() } else { 1 };
+        let window = self.pacing.window();
         self.next_at_us = match self.under_way.back() {
             None => Some(now_us),
             Some(newest) => {
@@ -78,10 +70,10 @@ impl ReadRequests {
         if self.next_at_us.take_if(|at_us| now_us >= *at_us).is_some() {
             self.last_number += 1;
             self.under_way.push_back(Request { number: self.last_number, through, first_sent_us: now_us });
-        } else if self.asked == leader.id && now_us < self.again_at_us {
+        } else if self.asked == leader && now_us < self.again_at_us {
             return None;
         }
-        (self.asked, self.again_at_us) = (leader.id, now_us + timeout_us);
+        (self.asked, self.again_at_us) = (leader, now_us + timeout_us);
         Some(self.last_number)
     }
 
@@ -98,34 +90,33 @@ impl ReadRequests {
 mod tests {
     use super::*;
 
-    const NEW: Leader = Leader { id: 2, answers_each: true };
+    const LEADER: NodeId = 2;
     const TIMEOUT_US: u64 = 200_000;
 
     /// Requests whose first one took `trip_us`.
     fn measured(trip_us: u64) -> ReadRequests {
         let mut requests = ReadRequests::default();
-        assert_eq!(requests.poll(NEW, (1, 0), 0, TIMEOUT_US), Some(1));
+        assert_eq!(requests.poll(LEADER, (1, 0), 0, TIMEOUT_US), Some(1));
         assert_eq!(requests.answered(1, trip_us), Some(1));
         requests
     }
 
     /// The times at which requests leave if a read comes each microsecond and nobody answers.
-    fn departures(requests: &mut ReadRequests, leader: Leader) -> Vec<u64> {
-        let leaves = |now_us: &u64| requests.poll(leader, (*now_us, 0), *now_us, TIMEOUT_US).is_some();
+    fn departures(requests: &mut ReadRequests) -> Vec<u64> {
+        let leaves = |now_us: &u64| requests.poll(LEADER, (*now_us, 0), *now_us, TIMEOUT_US).is_some();
         (10_000..40_000).filter(leaves).map(|now_us| now_us - 10_000).collect()
     }
 
     #[test]
-    fn requests_overlap_across_a_distance_and_only_towards_a_leader_that_answers_each() {
-        assert_eq!(departures(&mut measured(8000), NEW), Vec::from_iter((0..16).map(|at| at * 1000)));
-        assert_eq!(departures(&mut measured(8000), Leader { answers_each: false, ..NEW }), [0]);
-        assert_eq!(departures(&mut measured(300), NEW), [0]);
+    fn requests_overlap_across_a_distance() {
+        assert_eq!(departures(&mut measured(8000)), Vec::from_iter((0..16).map(|at| at * 1000)));
+        assert_eq!(departures(&mut measured(300)), [0]);
     }
 
     #[test]
     fn answer_covers_the_reads_before_its_request_and_ends_the_earlier_requests() {
         let mut requests = measured(8000);
-        departures(&mut requests, NEW);
+        departures(&mut requests);
         assert_eq!(requests.answered(4, 40_000), Some(12_000));
         assert_eq!([2, 3, 4, 99].map(|number| requests.answered(number, 40_000)), [None; 4]);
         assert_eq!(requests.answered(5, 40_000), Some(13_000));
@@ -134,22 +125,22 @@ mod tests {
     #[test]
     fn read_that_comes_too_soon_after_a_request_has_a_deadline() {
         let mut requests = measured(8000);
-        assert_eq!(requests.poll(NEW, (2, 0), 10_000, TIMEOUT_US), Some(2));
+        assert_eq!(requests.poll(LEADER, (2, 0), 10_000, TIMEOUT_US), Some(2));
         assert_eq!(requests.deadline_us(), 10_000 + TIMEOUT_US);
-        assert_eq!(requests.poll(NEW, (2, 3), 10_100, TIMEOUT_US), None);
+        assert_eq!(requests.poll(LEADER, (2, 3), 10_100, TIMEOUT_US), None);
         assert_eq!(requests.deadline_us(), 11_000);
-        assert_eq!(requests.poll(NEW, (2, 3), 11_000, TIMEOUT_US), Some(3));
-        assert_eq!(requests.poll(NEW, (2, 3), 19_000, TIMEOUT_US), None, "nothing new waits");
+        assert_eq!(requests.poll(LEADER, (2, 3), 11_000, TIMEOUT_US), Some(3));
+        assert_eq!(requests.poll(LEADER, (2, 3), 19_000, TIMEOUT_US), None, "nothing new waits");
     }
 
     #[test]
     fn only_the_newest_request_is_repeated() {
         let mut requests = measured(8000);
-        departures(&mut requests, NEW);
-        let old = Leader { id: 3, answers_each: false };
-        assert_eq!(requests.poll(old, (50_000, 0), 50_000, TIMEOUT_US), Some(17));
-        assert_eq!(requests.poll(old, (50_000, 0), 60_000, TIMEOUT_US), None);
-        assert_eq!(requests.poll(old, (50_000, 0), 250_000, TIMEOUT_US), Some(17));
+        departures(&mut requests);
+        let next = LEADER + 1;
+        assert_eq!(requests.poll(next, (50_000, 0), 50_000, TIMEOUT_US), Some(17));
+        assert_eq!(requests.poll(next, (50_000, 0), 60_000, TIMEOUT_US), None);
+        assert_eq!(requests.poll(next, (50_000, 0), 250_000, TIMEOUT_US), Some(17));
         assert_eq!(requests.answered(17, 260_000), Some(25_000));
     }
 }

@@ -40,7 +40,6 @@ use crate::{Node, World};
 use machine::{Effect, View};
 use redisraft_consensus::{NodeId, Role};
 use redisraft_model::bridge::{Answer, RequestId};
-use redisraft_net::NO_INCARNATION;
 use redisraft_storage::log::Secrets;
 
 impl Node {
@@ -51,23 +50,13 @@ impl Node {
 
     /// `RAFT.ROTATE_SECRET`.
     pub(super) fn on_rotate<W: World>(&mut self, world: &mut W, request_id: RequestId) {
-        let is_older = |id: &NodeId| *id != self.id && world.incarnation_at(*id) == Some(NO_INCARNATION);
-        let refusal = match self.members().0.iter().find(|(id, _)| is_older(id)) {
-            Some((id, member)) => {
-                format!(
-                    "node {id} at {} runs a release before 0.3, which cannot change its secret",
-                    member.address
-                )
-            }
+        let now_us = world.now_us();
+        match world.keyring() {
+            Some(keyring) => self.rotation.request(keyring, request_id, now_us),
             None => {
-                let now_us = world.now_us();
-                match world.keyring() {
-                    Some(keyring) => return self.rotation.request(keyring, request_id, now_us),
-                    None => "this build cannot exchange keys".into(),
-                }
+                world.bridge().answer(request_id, Answer::Refused("this build cannot exchange keys".into()))
             }
-        };
-        world.bridge().answer(request_id, Answer::Refused(refusal));
+        }
     }
 
     pub(super) fn on_rotation_frame<W: World>(&mut self, world: &mut W, from: NodeId, frame: RotationFrame) {

@@ -54,8 +54,7 @@ impl Runtime {
             return self.give_up_first_contact("this node was removed while it joined".into());
         }
         // A change of users that follows the reply must not be made on this server alone.
-        if node.is_reached() && (node.knows_of_sharing(&self.world) || Instant::now() >= first_contact.until)
-        {
+        if node.is_reached() && (node.knows_of_sharing() || Instant::now() >= first_contact.until) {
             let FirstContact { request_id, .. } = self.first_contact.take().expect("just seen");
             // `Follow` goes before the answer, so that the main thread lets no other client block in between.
             let port = self.world.links.feed_port();

@@ -7,7 +7,7 @@ use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::Members;
 use redisraft_model::server::capabilities::Capabilities;
 use redisraft_model::settings::check_cluster_name;
-use redisraft_model::shared_config::{JOINER_IS_TOO_OLD, JOINS_SHARING};
+use redisraft_model::shared_config::JOINS_SHARING;
 use redisraft_net::client::{
     CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock, retry, try_port,
 };
@@ -92,14 +92,7 @@ fn ask_one(address: &str, client: &Client, joiner: &Joiner) -> Result<Invitation
     let id = joiner.id.to_string();
     let words = ["RAFT.NODE", "INVITE", &id, &joiner.addresses.clients, &joiner.addresses.peers, "MEMORY"];
     let words = if joiner.in_memory { &words } else { &words[..5] };
-    // Earlier releases refuse the further word, so it is sent only where it is asked for.
-    let reply = match client.call(address, words) {
-        Ok((_, Reply::Error(error))) if error == JOINER_IS_TOO_OLD => {
-            client.call(address, &[words, &[JOINS_SHARING]].concat())
-        }
-        reply => reply,
-    };
-    match reply {
+    match client.call(address, &[words, &[JOINS_SHARING]].concat()) {
         Ok((address, Reply::Error(error))) => Err(refusal(&address, &error)),
         Ok((address, reply)) => {
             let no_invitation =

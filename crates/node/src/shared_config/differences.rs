@@ -5,7 +5,7 @@
 //! evicted a key or admitted a user. It leads if no other voter can, or if its predecessor has chosen it.
 
 use super::view::{Effect, View};
-use crate::frames::{NodeMetadata, SharingFrame};
+use crate::frames::SharingFrame;
 use redisraft_consensus::{Index, NodeId, Term};
 use redisraft_model::cluster::members::Member;
 use redisraft_model::shared_config::profile::{self, BEING_READ, Difference, Party, Profile, USERS, Values};
@@ -139,8 +139,7 @@ impl Differences {
     fn compare(&mut self, view: &View, effects: &mut Vec<Effect>) {
         let members = &view.members.0;
         self.look_at_us = view.now_us + LOOK_US;
-        // A member may have gone back to an earlier release.
-        self.of_peers.retain(|id, _| members.contains_key(id) && (view.sends_profiles)(*id));
+        self.of_peers.retain(|id, _| members.contains_key(id));
         let party = |(id, member): (&NodeId, &Member)| {
             let profile = self.profile_of(view, *id)?;
             Some(Party { id: *id, votes: member.voting, leads: view.raft.leader() == Some(*id), profile })
@@ -169,12 +168,7 @@ impl Differences {
         if self.profile_of(view, id).is_some() {
             return Some(format!("node {id} is still reading its users"));
         }
-        Some(match (view.metadata_of)(id) {
-            Some(NodeMetadata { module, .. }) if !(view.sends_profiles)(id) => {
-                format!("node {id} runs release {module}")
-            }
-            _ => format!("node {id} is down, or runs an earlier release"),
-        })
+        Some(format!("node {id} is down"))
     }
 
     /// Node `id`, which is this one, leads in `term` and could now serve. It makes way at most once in a term.

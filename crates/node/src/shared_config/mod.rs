@@ -33,7 +33,7 @@ mod view;
 
 pub use ledger::Ledger;
 
-use crate::frames::{Frame, SharingFrame, kinds};
+use crate::frames::{Frame, SharingFrame};
 use crate::{Fatal, Node, World};
 use asking::Asking;
 use confirming::Confirming;
@@ -203,9 +203,8 @@ impl Node {
     }
 
     /// Whether this node's server can tell if its users are to be the cluster's. A leader says so in its profile.
-    pub(super) fn knows_of_sharing<W: World>(&self, world: &W) -> bool {
-        let is_known =
-            |leader| self.sharing.differences.has_profile_of(leader) || !sends_profiles(world, leader);
+    pub(super) fn knows_of_sharing(&self) -> bool {
+        let is_known = |leader| self.sharing.differences.has_profile_of(leader);
         self.settings.share_config || self.raft.leader().is_some_and(is_known)
     }
 
@@ -242,7 +241,6 @@ impl Node {
             leader_commit: self.reports.lag.leader_commit,
             members: self.membership.history.latest(),
             metadata_of: &|id| self.peers.metadata_of(id),
-            sends_profiles: &|id| sends_profiles(world, id),
         };
         let mut effects = Vec::new();
         let result = decide(&mut self.sharing, &view, &mut effects);
@@ -264,8 +262,4 @@ impl Node {
             false => world.send(to, Frame::Sharing(frame)),
         }
     }
-}
-
-fn sends_profiles<W: World>(world: &W, peer: NodeId) -> bool {
-    world.peer_version(peer) >= kinds::Sharing::Profile.since()
 }

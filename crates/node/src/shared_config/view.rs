@@ -21,8 +21,6 @@ pub(super) struct View<'a> {
     pub leader_commit: Index,
     pub members: &'a Members,
     pub metadata_of: &'a dyn Fn(NodeId) -> Option<&'a NodeMetadata>,
-    /// Whether a peer runs a release that sends profiles.
-    pub sends_profiles: &'a dyn Fn(NodeId) -> bool,
 }
 
 impl View<'_> {

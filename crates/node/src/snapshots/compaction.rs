@@ -18,8 +18,6 @@ const KEPT_FOR_PEERS: u64 = 2;
 const MOST_ENTRIES: u64 = 16_000_000;
 /// The most entries that a witness keeps although its snapshot covers them.
 const KEPT_BY_WITNESS: u64 = super::fetching::MOST_ENTRIES / KEPT_PART;
-/// The first version of the peer protocol whose nodes watch their room. Earlier ones are not sent a longer log.
-const GROWING_VERSION: u32 = 4;
 
 impl Node {
     /// Lets `growth.rs` decide anew, if it is time to.
@@ -30,9 +28,7 @@ impl Node {
         }
         let is_default = self.settings.log_max_file_bytes == world.default_log_bytes();
         let view = growth::View {
-            may_grow: is_default
-                && self.settings.persist
-                && !self.other_members().any(|id| is_earlier_release(world, id)),
+            may_grow: is_default && self.settings.persist,
             limit_bytes: self.settings.log_max_file_bytes,
             segment_bytes: self.settings.log_segment_bytes,
             snapshot_bytes: self.snapshots.newest_bytes(),
@@ -181,13 +177,5 @@ impl Node {
     fn limit_for_peers(&self) -> u64 {
         let snapshot_bytes = self.snapshots.newest_bytes();
         self.settings.log_max_file_bytes.saturating_mul(KEPT_FOR_PEERS).saturating_add(snapshot_bytes)
-    }
-}
-
-/// The version of a peer that was never reached is unknown, although it counts as the first.
-fn is_earlier_release<W: World>(world: &mut W, id: NodeId) -> bool {
-    world.peer_version(id) < GROWING_VERSION && {
-        let link = world.peer_report(id);
-        link.connected || link.connects > 0
     }
 }

@@ -18,7 +18,7 @@ const EXTRA_SEGMENTS: u64 = 4;
 const MAX_CYCLE_FACTOR: u64 = 4;
 
 pub(super) struct View {
-    /// `false` if the user has set a limit, the log is in memory, or a member runs an earlier release.
+    /// `false` if the user has set a limit, or the log is in memory.
     pub may_grow: bool,
     /// `raft.log-max-file-size`.
     pub limit_bytes: u64,

@@ -32,7 +32,7 @@ mod growth;
 mod unloadable;
 mod window;
 
-use crate::frames::{ComparisonFrame, Frame, kinds};
+use crate::frames::{ComparisonFrame, Frame};
 use crate::{Fatal, Node, World};
 use bytes::Bytes;
 use erasing::Erasing;
@@ -417,7 +417,6 @@ impl Node {
         if self.snapshots.unloadable.is_active() {
             let is_fit = |id: &NodeId| self.peers.metadata_of(*id).is_none_or(|it| it.trouble.is_empty());
             let helper = self.raft.leader().filter(|leader| *leader != self.id).filter(is_fit);
-            let helper = helper.filter(|id| world.peer_version(*id) >= kinds::Comparison::Renew.since());
             let view = unloadable::View {
                 now_us: world.now_us(),
                 has_helper: helper.is_some(),

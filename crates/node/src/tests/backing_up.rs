@@ -91,7 +91,7 @@ fn a_backup_disk_that_hangs_is_reported_and_nobody_waits_for_it() {
         interval_secs: 86_400,
         last_time: 7,
         is_busy: true,
-        points: Some(Vec::new()),
+        points: Vec::new(),
         ..BackupMetadata::default()
     };
     assert_eq!(leader.reported_of_backups(), Some(working));

@@ -293,12 +293,11 @@ fn a_logged_move_ends_what_the_former_process_has_announced() {
 
 #[test]
 fn a_displaced_process_that_finds_its_id_at_the_former_address_is_a_clone() {
-    let mut clone = displaced(&[1, 2, 3], |world| world.former = [3].into());
+    let mut clone = displaced(&[1, 2, 3], |_| ());
     assert_eq!(clone.world.address_of(OWN), Some("host:14001"));
     for peer in [3, OWN] {
         clone.node.on_peer_up(&mut clone.world, peer).unwrap();
     }
-    assert!(clone.world.sent.iter().all(|(to, _)| *to != 3), "it would believe anything");
     clone.world.listeners.insert("host:14001".into(), None);
     clone.during(30, |_| ());
     let reason = "two processes have id 1, and this one is a copy: the other one answers at host:14001";
@@ -308,7 +307,6 @@ fn a_displaced_process_that_finds_its_id_at_the_former_address_is_a_clone() {
         clone.presences(2).last(),
         Some(PresenceFrame::Presence(Presence { is_clone: true, .. }))
     ));
-    assert_eq!(clone.world.address_of(3), None);
 }
 
 #[test]
@@ -320,21 +318,6 @@ fn a_clone_whose_log_ends_with_its_removal_does_not_claim_that_its_address_is_lo
         clone.presences(2).last(),
         Some(PresenceFrame::Presence(Presence { is_displaced: true, .. }))
     ));
-}
-
-#[test]
-fn a_process_that_has_moved_speaks_to_earlier_releases_after_the_wait() {
-    for (at_former, half_seconds) in [(None, 7), (Some(1), 1)] {
-        let mut moved = displaced(&[1, 2, 3], |world| {
-            world.former = [3].into();
-            world.listeners.insert("host:14001".into(), at_former);
-        });
-        moved.node.on_peer_up(&mut moved.world, 3).unwrap();
-        assert_eq!(moved.world.address_of(3), None);
-        moved.during(half_seconds, |_| ());
-        assert_eq!(moved.world.address_of(3), Some("host:15003"), "{at_former:?} at the former address");
-        assert_eq!(moved.world.bridge.status().duplicate, "");
-    }
 }
 
 #[test]

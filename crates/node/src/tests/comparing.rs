@@ -56,6 +56,7 @@ impl Driven {
         driven.told();
         driven.node.on_compare(&mut driven.world, 77);
         driven.turn();
+        driven.await_turn_to_fork();
         assert_eq!(driven.told(), [ToMain::Digest { epoch: 1, attempt: 1 }]);
         driven.execute(&["SET a 1", "RAFT.MARK 1 1 1"]);
         driven.digested(1, own);
@@ -116,6 +117,7 @@ fn a_digest_may_be_there_before_the_mark_that_tells_its_entry() {
     let mut driven = Driven::leader_of_three();
     driven.node.on_compare(&mut driven.world, 77);
     driven.turn();
+    driven.await_turn_to_fork();
     driven.digested(1, RIGHT);
     driven.execute(&["SET a 1", "RAFT.MARK 1 1 1"]);
     for peer in [2, 3] {
@@ -200,7 +202,7 @@ fn overruled_follower_abstains_and_wants_a_snapshot_of_a_later_entry() {
 }
 
 #[test]
-fn leader_that_differs_gives_leadership_away_beside_an_earlier_release() {
+fn leader_that_differs_gives_leadership_away_beside_the_last_release() {
     let mut driven = Driven::comparing_leader(WRONG);
     driven.world.former.insert(3);
     driven.acknowledge(2);
@@ -269,9 +271,9 @@ fn a_dataset_that_was_loaded_since_is_not_called_wrong() {
 }
 
 #[test]
-fn another_interval_moves_the_next_fork_beside_an_earlier_release() {
+fn another_interval_moves_the_next_fork_of_a_server_that_cannot_read_slices() {
     let mut driven = Driven::leader_of_three();
-    driven.world.former.insert(3);
+    driven.node.repair.datasets.do_without_slices();
     let mut compares_within = |interval_secs, heartbeats| {
         let settings =
             Settings { digest_interval_secs: interval_secs, ..Settings::clone(&driven.node.settings) };

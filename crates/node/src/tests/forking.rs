@@ -141,13 +141,3 @@ fn a_peer_whose_link_was_down_learns_that_the_fork_is_over() {
     leader.node.on_peer_up(&mut leader.world, 2).unwrap();
     assert!(matches!(leader.fork_frames(2)[..], [ForkFrame::Resumed { took_us: 5, .. }]));
 }
-
-#[test]
-fn a_slow_fork_is_reported_only_beside_a_voter_of_an_earlier_release() {
-    let mut leader = Driven::leader_of_three().playing_forks();
-    leader.deliver(2, Frame::Fork(RESUMED));
-    leader.hear_server(ToNode::Forked { took_us: 300_000 });
-    assert_eq!(leader.node.slow_forks_ms(&leader.world), []);
-    leader.world.former.insert(3);
-    assert_eq!(leader.node.slow_forks_ms(&leader.world), [(2, 2000)]);
-}

@@ -67,14 +67,6 @@ fn a_limit_that_was_set_and_a_log_in_memory_do_not_grow() {
 }
 
 #[test]
-fn the_log_does_not_grow_beside_an_earlier_release() {
-    let mut follower = Driven::large_follower();
-    assert!(!follower.dumps_after(GB / 5));
-    follower.world.former.extend([3]);
-    assert!(follower.dumps_after(0));
-}
-
-#[test]
 fn a_node_dumps_earlier_when_room_is_short() {
     let mut follower = Driven::large_follower();
     follower.world.bridge.set_disk_free_bytes(2 * GB);

@@ -85,9 +85,6 @@ fn health_hold_for_a_short_time_and_for_one_process() {
     tell(&mut node);
     node.world.listeners.insert("host:15003".into(), Some(77));
     assert_eq!(node.reported_by(3).health, None, "it was restarted");
-
-    node.world.former.insert(2);
-    assert_eq!([2, 3].map(|id| node.reported_by(id).is_earlier_release), [true, false]);
 }
 
 #[test]

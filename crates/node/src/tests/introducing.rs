@@ -30,18 +30,11 @@ fn learner() -> Driven {
 fn metadata_is_sent_to_a_peer_when_its_link_is_up_and_when_it_changes() {
     let mut node = Driven::start(&[1, 2, 3]);
     node.world.server = Some("valkey 8.1.1".parse().expect("a server"));
-    node.world.former.insert(3);
     for peer in [2, 3] {
         node.node.on_peer_up(&mut node.world, peer).unwrap();
     }
-    let (module, notifications) = (env!("CARGO_PKG_VERSION").into(), Some(Default::default()));
-    let metadata = NodeMetadata {
-        server: node.world.server,
-        module,
-        notifications,
-        answers_each_ask: true,
-        ..NodeMetadata::default()
-    };
+    let module = env!("CARGO_PKG_VERSION").into();
+    let metadata = NodeMetadata { server: node.world.server, module, ..NodeMetadata::default() };
     assert_eq!(reported_to(&mut node, 2), vec![metadata.clone()]);
     node.node.server.trouble = "no such database".into();
     node.turn();
@@ -51,7 +44,7 @@ fn metadata_is_sent_to_a_peer_when_its_link_is_up_and_when_it_changes() {
         [NodeMetadata { trouble: "no such database".into(), ..metadata }],
         "once"
     );
-    assert_eq!(reported_to(&mut node, 3), [], "it does not know these frames");
+    assert_eq!(reported_to(&mut node, 3).len(), 2);
 }
 
 #[test]

@@ -66,13 +66,6 @@ fn a_learner_that_declines_a_vote_gets_none_until_it_wants_one() {
     }
 }
 
-#[test]
-fn a_learner_of_a_former_release_votes_when_its_log_is_complete() {
-    let mut leader = with_learner();
-    leader.world.former.insert(LEARNER);
-    assert!(votes(&mut leader));
-}
-
 /// The promotion would have to be committed first, which might need the learner's own vote.
 #[test]
 fn a_learner_that_is_to_go_gets_no_vote_before() {

@@ -39,7 +39,7 @@ mod standing_still;
 mod tapping;
 mod world;
 
-use crate::frames::{Encoded, Frame, entry_meta};
+use crate::frames::{Encoded, ForkFrame, Frame, entry_meta, kinds};
 use crate::{Node, Start};
 use bytes::Bytes;
 use redisraft_consensus::{Body, Message, NodeId, Position};
@@ -146,6 +146,27 @@ impl Driven {
             );
         }
         self.take_told();
+        if !self.world.plays_forks {
+            self.agree_to_forks();
+        }
+    }
+
+    /// A comparison that waits for its turn to fork looks again after a pause.
+    fn await_turn_to_fork(&mut self) {
+        self.world.now_us += crate::forks::POLL_US;
+        self.turn();
+    }
+
+    fn agree_to_forks(&mut self) {
+        let agree = |to, frame| match frame {
+            Frame::Fork(ForkFrame::Ask { number, .. }) => {
+                Some((to, Frame::Fork(ForkFrame::Agree { number })))
+            }
+            _ => None,
+        };
+        if self.world.sent.iter().any(|(_, frame)| frame.kind == kinds::Fork::Ask as u8) {
+            self.take_sent(agree).into_iter().for_each(|(peer, frame)| self.deliver(peer, frame));
+        }
     }
 
     fn take_told(&mut self) {

@@ -34,28 +34,6 @@ fn the_line_is_logged_once_and_later_memberships_repeat_it() {
 }
 
 #[test]
-fn a_member_that_is_older_or_silent_is_named() {
-    for (is_older, words) in [(true, "earlier release"), (false, "start or remove it")] {
-        let mut leader = Driven::leader_of_three();
-        leader.world.former.extend(is_older.then_some(3));
-        for step in 0..30 {
-            leader.world.now_us += 400_000;
-            leader.turn();
-            (2..=2 + u64::from(is_older)).for_each(|peer| leader.acknowledge(peer));
-            if step == 2 {
-                ask(&mut leader);
-            }
-        }
-        let answers = leader.answers();
-        assert!(
-            matches!(&answers[..], [Answer::Refused(text)] if text.contains("node 3") && text.contains(words)),
-            "{answers:?}"
-        );
-        assert_eq!(leader.world.last_index(), 2);
-    }
-}
-
-#[test]
 fn the_line_outlasts_a_restart_but_not_its_truncation() {
     let log = vec![membership_entry(1, 1, &members(&[1, 2, 3])), entry_with_the_line(2, 1)];
     let mut node = Driven::start_in(PaperWorld::new(log), &[1, 2, 3], true);

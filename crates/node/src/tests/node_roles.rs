@@ -188,7 +188,11 @@ fn a_new_witness_stops_only_when_it_knows_that_no_voter_has_a_dataset() {
         let mut witness = Driven::witness();
         witness.grow(has_caught_up.into());
         earlier.iter().for_each(|(id, node_role)| witness.hear_node_role(*id, *node_role));
-        witness.node.on_metadata(3, NodeMetadata { node_role: WITNESS, ..NodeMetadata::default() });
+        witness.node.on_metadata(
+            &mut witness.world,
+            3,
+            NodeMetadata { node_role: WITNESS, ..NodeMetadata::default() },
+        );
         matches!(witness.node.turn(&mut witness.world), Err(Fatal::OnlyWitnesses))
     };
     assert!(stops(&[(2, WITNESS)], true));

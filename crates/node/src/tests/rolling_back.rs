@@ -120,14 +120,13 @@ fn a_dataset_with_dirty_keys_is_neither_read_nor_dumped_nor_compared() {
 fn a_node_that_cannot_get_its_keys_reloads() {
     let refuses =
         |node: &mut Driven| node.deliver(2, Frame::Rollback(RollbackFrame::Refused { reason: "x".into() }));
-    let is_older = |node: &mut Driven| _ = node.world.former.insert(2);
     let loads_module = |node: &mut Driven| node.world.bridge.set_rollback_blocker(Some("x".into()));
     let wins = |node: &mut Driven| {
         node.receive(2, 3, Body::TimeoutNow, &[]);
         node.persist();
         node.receive(3, 4, Body::VoteReply { granted: true }, &[]);
     };
-    let causes: [fn(&mut Driven); 4] = [refuses, is_older, loads_module, wins];
+    let causes: [fn(&mut Driven); 3] = [refuses, loads_module, wins];
     for cause in causes {
         let mut node = asking();
         cause(&mut node);

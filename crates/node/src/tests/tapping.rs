@@ -133,7 +133,7 @@ fn receipts_are_batched_until_a_later_term_is_committed() {
 }
 
 #[test]
-fn only_changed_users_go_to_a_gateway_that_can_read_a_partial_change() {
+fn only_changed_users_go_to_a_gateway() {
     let mut follower = Driven::tapped_follower();
     for (version, name) in [(1, "ann"), (2, "bob"), (3, "eve")] {
         let mut change = Change { version, is_whole: version == 1, ..Change::default() };
@@ -148,8 +148,8 @@ fn only_changed_users_go_to_a_gateway_that_can_read_a_partial_change() {
         );
         follower.node.on_request(&mut follower.world, ToNode::Sharing(FromServer::Applied)).unwrap();
     }
-    for (users, takes_partial_users, count) in [(2, true, 1), (1, true, 2), (0, true, 3), (2, false, 3)] {
-        let told = follower.tap(Question { users, takes_partial_users, ..from(7) }).unwrap().users.unwrap();
+    for (users, count) in [(2, 1), (1, 2), (0, 3)] {
+        let told = follower.tap(Question { users, ..from(7) }).unwrap().users.unwrap();
         assert_eq!((told.version, told.items.users.len(), told.is_whole), (3, count, count == 3));
     }
 }
@@ -217,7 +217,7 @@ fn demand_for_notifications_is_merged_across_peers_and_expires_after_a_delay() {
     follower.tap(Question { interest, wait_us: 0, ..from(4) });
     follower.node.taps.forget(7);
     follower.node.peers.heard(3, follower.world.now_us);
-    let notifications = Some(Demand { classes: Some(Classes(8)), requests: 2 });
+    let notifications = Demand { classes: Some(Classes(8)), requests: 2 };
     follower.deliver(
         3,
         Frame::Membership(MembershipFrame::NodeMetadata(NodeMetadata {
@@ -233,21 +233,4 @@ fn demand_for_notifications_is_merged_across_peers_and_expires_after_a_delay() {
     follower.world.now_us += DEMAND_US + 1;
     follower.turn();
     assert_eq!(follower.world.bridge.notification_demand.get().classes, None);
-}
-
-#[test]
-fn gateway_is_told_of_a_member_that_logs_no_notifications() {
-    let mut follower = Driven::tapped_follower();
-    for notifications in [None, Some(Demand::default())] {
-        follower.deliver(
-            3,
-            Frame::Membership(MembershipFrame::NodeMetadata(NodeMetadata {
-                notifications,
-                ..NodeMetadata::default()
-            })),
-        );
-        follower.world.now_us += 100_000;
-        let response = follower.tap(Question { wait_us: 0, ..from(4) }).unwrap();
-        assert_eq!(response.outline.has_older_member, notifications.is_none());
-    }
 }

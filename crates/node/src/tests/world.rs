@@ -9,7 +9,7 @@ use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::server::version::Server;
-use redisraft_net::{Caller, FIRST_VERSION, Incarnation, NO_INCARNATION, PROTOCOL_VERSION};
+use redisraft_net::{Caller, Incarnation, OLDEST_VERSION, PROTOCOL_VERSION};
 use redisraft_storage::log::{CorruptEntry, Entry, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 use std::cell::{Cell, RefCell};
@@ -78,7 +78,7 @@ pub struct PaperWorld {
     pub refused: Vec<Caller>,
     /// Peers of the last release.
     pub former: BTreeSet<NodeId>,
-    /// The test answers the frames about forks. Otherwise the peers are like those of release 0.3 in that.
+    /// The test answers the frames about forks. Otherwise the peers agree to each fork at once.
     pub plays_forks: bool,
 }
 
@@ -208,11 +208,7 @@ impl World for PaperWorld {
     }
 
     fn peer_version(&self, peer: NodeId) -> u32 {
-        if self.former.contains(&peer) { FIRST_VERSION } else { PROTOCOL_VERSION }
-    }
-
-    fn knows_forks(&self, peer: NodeId) -> bool {
-        self.plays_forks && !self.former.contains(&peer)
+        if self.former.contains(&peer) { OLDEST_VERSION } else { PROTOCOL_VERSION }
     }
 
     fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
@@ -237,7 +233,7 @@ impl World for PaperWorld {
 
     fn incarnation_at(&self, id: NodeId) -> Option<Incarnation> {
         let incarnation = self.process_at(self.address_of(id)?)?;
-        Some(if self.former.contains(&id) { NO_INCARNATION } else { incarnation })
+        Some(incarnation)
     }
 
     fn turn_away(&mut self, caller: Caller, reason: &str) {

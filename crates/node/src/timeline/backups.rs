@@ -137,7 +137,7 @@ impl Backups {
         self.metadata.last_time = self.report.last_time;
         self.metadata.is_busy = self.report.is_busy && !hangs;
         let points = self.report.listing.as_ref().map_or(&[][..], |listing| &listing.points);
-        let told = self.metadata.points.get_or_insert_default();
+        let told = &mut self.metadata.points;
         told.clear();
         told.extend(points[points.len().saturating_sub(REPORTED_POINTS)..].iter().map(|point| point.name));
         if hangs && !self.waiting.is_empty() {

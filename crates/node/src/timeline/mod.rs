@@ -260,24 +260,19 @@ impl Node {
         if self.taps.is_empty() {
             return Ok(());
         }
-        let Node { settings, secret, sharing, peers, .. } = self;
+        let Node { settings, secret, sharing, .. } = self;
         self.taps.look(world.bridge().status(), |status: &Status| {
-            let is_new = |id| id == status.node_id || world.peer_version(id) >= tap::SINCE_VERSION;
             let leader = status.leader().map(|leader| tap::Leader {
                 term: status.term,
                 id: leader.id,
                 address: leader.addr.clone(),
-                gives_receipts: status.leader_gives_receipts,
             });
             let member = |it: &MemberStatus| tap::Member {
                 id: it.id,
                 address: it.addr.clone(),
                 has_failed: it.failed,
-                is_suitable: is_new(it.id) && !it.node_role.is_witness,
+                is_suitable: !it.node_role.is_witness,
             };
-            // As for receipts, a member counts as an older release only once its metadata has arrived.
-            let is_older =
-                |it: &MemberStatus| peers.metadata_of(it.id).is_some_and(|it| it.notifications.is_none());
             let keeps_up = status.log.lag_ms.is_some_and(|lag_ms| lag_ms <= settings.election_timeout_ms);
             tap::Outline {
                 cluster_id: status.cluster_id.clone(),
@@ -290,7 +285,7 @@ impl Node {
                     && !status.is_clone
                     && status.log.first_corrupt_entry.is_empty(),
                 takes_commands: settings.follower_proxy || settings.witness,
-                has_older_member: status.members.iter().any(is_older),
+                has_older_member: false,
                 leader,
                 members: status.members.iter().map(member).collect(),
             }
@@ -325,15 +320,6 @@ impl Node {
             bridge.answer(request_id, answer);
         }
         Ok(())
-    }
-
-    /// A member counts only once it has been heard of: one that is down must not take receipts away from all clients.
-    pub(super) fn all_know_receipts<W: World>(&self, world: &W) -> bool {
-        let is_older = |id: &NodeId| {
-            self.peers.metadata_of(*id).is_some()
-                && world.peer_version(*id) < redisraft_model::records::receipts::SINCE_VERSION
-        };
-        !self.members().0.keys().filter(|id| **id != self.id).any(is_older)
     }
 }
 

@@ -218,10 +218,7 @@ impl Taps {
                 continue;
             }
             let Waiting { call, mut response, .. } = tap.waiting.take().expect("it was there above");
-            response.users = users.map(|users| match question.takes_partial_users {
-                true => (view.users_since)(question.users),
-                false => users.whole(),
-            });
+            response.users = users.map(|_| (view.users_since)(question.users));
             response.outline = Outline::clone(&self.outline);
             response.outline.is_fit &= view.users.is_some() && question.next <= view.committed + 1;
             response.is_current = question.interest.keys

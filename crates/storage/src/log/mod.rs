@@ -51,10 +51,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use limits::LOG_CACHE_BYTES;
 
 pub use disk::file_in_use::is_used_here_only;
-pub use disk::{bad_blocks as medium, memory};
+pub use disk::{bad_blocks, memory};
 pub use entry::{Entry, Kind};
-/// The former name of [`CorruptEntry`].
-pub use error::CorruptEntry as Hole;
 pub use error::{CorruptEntry, LogError, shell_word};
 pub use format::rotation::Secrets;
 #[doc(hidden)] // for the fuzz target `meta`

@@ -1,7 +1,7 @@
 //! The errors of snapshots. Each message names the file, the expected value and what to do.
 
 use super::loader::NotLoaded;
-use crate::log::medium::is_unreadable;
+use crate::log::bad_blocks::is_unreadable;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! `RAFT.FORWARD`: the handshake of a node that forwards commands to this server (`net/forwarding/proof.rs`), and its own commands
 //! (`frontend/forwarding/sender/script_cache.rs`, `frontend/forwarding/sender/recovery.rs`).
 
-use crate::redis::clients::{Serving, blocking};
+use crate::redis::clients::Serving;
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
@@ -33,7 +33,7 @@ fn ask_for_proof(ctx: &Ctx, nodes: &Nodes, service: Service) -> Result<Done, Str
     Ok(ctx.reply_bulk(greet(ctx, nodes, service)?.as_bytes()))
 }
 
-fn offer_receipts(ctx: &Ctx, state: &'static Serving, service: Service) -> Result<Done, String> {
+fn offer_receipts(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
     if ctx.can_block() {
         sender::learn(ctx.client_id());
     }
@@ -46,7 +46,7 @@ fn offer_receipts(ctx: &Ctx, state: &'static Serving, service: Service) -> Resul
     if server_settings::has_threads() {
         output::keep_on_main_thread(ctx.client_id());
     }
-    ask_for_proof(ctx, &state.forwarding.nodes, service)
+    ask_for_proof(ctx, &state.forwarding.nodes, Service::Delimited)
 }
 
 /// The answer to a node's own command that needs the leader, if this server cannot run it now.
@@ -64,13 +64,6 @@ pub fn redirection_for_node(state: &Serving, client: u64) -> Option<String> {
 fn close(ctx: &Ctx, state: &'static Serving, nonce: &[u8], batch: BatchName) -> Result<Done, String> {
     redirection_for_node(state, ctx.client_id()).map_or(Ok(()), Err)?;
     state.forwarding.nodes.close(&mut super::host(state), nonce, batch);
-    Ok(ctx.reply_status("OK"))
-}
-
-/// `RAFT.FORWARD RECALL`.
-fn recall(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
-    redirection_for_node(state, ctx.client_id()).map_or(Ok(()), Err)?;
-    blocking::recall(state);
     Ok(ctx.reply_status("OK"))
 }
 
@@ -170,7 +163,7 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
             .and_then(|()| ask_for_proof(ctx, nodes, Service::Single)),
         [_] => ask_for_proof(ctx, nodes, Service::Single),
         [_, option] if option.is("pipeline") => ask_for_proof(ctx, nodes, Service::Pipeline),
-        [_, option] if option.is("endorsed") => offer_receipts(ctx, state, Service::Delimited),
+        [_, option] if option.is("endorsed") => offer_receipts(ctx, state),
         // Older releases begin with one of these words. Release 0.6.0 tries them only after a refusal of `ENDORSED`.
         [_, option]
             if ["receipts", "batches", "delimited"].iter().any(|word| option.is(word))
@@ -179,7 +172,6 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
             Err(format!("ERR {TOO_OLD}"))
         }
         [_, verb] if verb.is("endorse") => endorse(ctx, state),
-        [_, verb] if verb.is("recall") => recall(ctx, state),
         [_, verb, argument] if verb.is("give") || verb.is("fetch") => {
             settle_script(ctx, state, verb, argument.bytes())
         }

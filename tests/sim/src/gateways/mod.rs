@@ -31,7 +31,6 @@ use redisraft_introspection::health;
 use redisraft_model::bridge::{ToLinks, ToMain, ToNode, ToRaft};
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::FromServer;
-use redisraft_model::tap;
 use redisraft_net::Forwarded;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -401,10 +400,10 @@ impl Simulation {
 
     fn has_member_to_tap(&self) -> bool {
         let Some(leading) = self.leader().and_then(|leader| self.raft_on(leader)) else { return false };
-        self.machines.iter().any(|machine| {
-            let is_voter = machine.node_id().is_some_and(|id| leading.membership().voters.contains(&id));
-            is_voter && machine.protocol_version(&self.plan) >= tap::SINCE_VERSION
-        })
+        self.machines
+            .iter()
+            .filter_map(|machine| machine.node_id())
+            .any(|id| leading.membership().voters.contains(&id))
     }
 
     pub fn why_unready(&self, host: Host) -> Option<String> {

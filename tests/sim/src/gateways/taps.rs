@@ -73,11 +73,7 @@ impl Simulation {
     fn open_tap(&mut self, from: End, call: &Call) -> Result<u64, CallError> {
         let found = self.machines.iter().position(|machine| machine.addresses.clients == call.address);
         let host = found.ok_or_else(|| failure(Cause::Unreachable))?;
-        let version = self.machines[host].protocol_version(&self.plan);
         let process = self.machines[host].process.as_mut().ok_or_else(|| failure(Cause::PortClosed))?;
-        if version < tap::SINCE_VERSION {
-            return Err(CallError::of_reply("ERR unknown command 'RAFT.TAP'"));
-        }
         self.connections_made += 1;
         process.server.connect(self.connections_made, false);
         let open =

@@ -27,8 +27,6 @@ pub struct Proxy {
     pub copies: OutputCopies,
     /// The node has been given a snapshot in the place of entries.
     pub has_skipped_entries: bool,
-    /// Some member may run a release without receipts.
-    pub is_mixed: bool,
     /// The last turn in which a command waited and no leader was heard.
     pub leaderless_us: u64,
     /// The client whose command is running.
@@ -47,10 +45,6 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn new(is_mixed: bool) -> Proxy {
-        Proxy { is_mixed, ..Proxy::default() }
-    }
-
     pub fn deadline_us(&self) -> u64 {
         self.timer_us.into_iter().chain(self.draining_until_us).min().unwrap_or(u64::MAX)
     }
@@ -69,10 +63,9 @@ impl Handles for Proxy {
 
 impl Server {
     /// Another node has connected, and has proven that it is one.
-    pub fn connect_node(&mut self, connection: u64, is_delimited: bool) {
+    pub fn connect_node(&mut self, connection: u64) {
         self.connect(connection, false);
-        let service = if is_delimited { Service::Delimited } else { Service::Batches };
-        self.proxy.forwarding.nodes.greet(connection, &nonce_of(connection), service);
+        self.proxy.forwarding.nodes.greet(connection, &nonce_of(connection), Service::Delimited);
         self.proxy.nodes.push(connection);
         self.proxy.forwarding.nodes.admit(connection, Default::default(), false);
     }

@@ -87,11 +87,6 @@ impl Server {
                 self.connections.get_mut(&id).expect("it asks").request_id = Some(request_id);
                 turn.bridge.tell_raft(ToNode::Watched(request_id, question));
             }
-            [_, verb] if verb == b"RECALL" => {
-                let forwarding = self.proxy.forwarding.clone();
-                self.unblock_workers(|worker| forwarding.nodes.recall(worker));
-                self.reply(id, 0, Reply::Ok);
-            }
             [_, _, nonce, batch] => {
                 coverage::mark("connection closed by the leader for a node");
                 let batch = BatchName::parse(batch).expect("the name of a batch");
@@ -191,9 +186,7 @@ impl Server {
                 let is_late = sound_us.is_some_and(|at_us| turn.now_us > at_us + MAX_DOUBT_US);
                 assert!(!is_late, "client {id} stays in doubt, and nothing is wrong");
             }
-            Disconnect::NoReceipts => {
-                assert!(self.proxy.is_mixed, "client {id} is not answered, and all members give receipts")
-            }
+            Disconnect::NoReceipts => panic!("client {id} is not answered, and all members give receipts"),
             Disconnect::UnknownDatabase => unreachable!("no transaction has a SELECT"),
             Disconnect::Busy => assert!(self.is_busy(), "client {id} is not answered, and no script is slow"),
             Disconnect::Repeated => {

@@ -291,7 +291,7 @@ impl Server {
             saver: Saver::default(),
             users: Default::default(),
             reads: Reads::default(),
-            proxy: Proxy::new(plan.has(Feature::Upgrade)),
+            proxy: Proxy::default(),
             clients,
             group,
             calls,

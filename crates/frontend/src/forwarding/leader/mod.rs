@@ -45,16 +45,14 @@ const HANDSHAKE: [&[u8]; 2] = [b"raft.forward", b"hello"];
 const LOCAL: [&[u8]; 3] = [b"exec", b"discard", b"unwatch"];
 
 /// What a forwarding node has asked for in its handshake: see `net/forwarding/session.rs`.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Service {
-    /// The node waits for each reply.
+    /// The node waits for each reply, as for a probe.
     #[default]
     Single,
     /// The node sends commands without waiting for replies, and closes the connection at the first redirection.
     Pipeline,
-    /// The node also keeps the connection when a batch is cut.
-    Batches,
-    /// The node also expects a delimiter behind each answer.
+    /// The node also sends tags, keeps the connection when a batch is cut, and expects a delimiter behind each answer.
     Delimited,
 }
 
@@ -105,7 +103,7 @@ impl Connection {
     /// Executes no further command of the present batch.
     fn cut(&mut self) {
         match self.service {
-            Service::Batches | Service::Delimited => self.is_cut = true,
+            Service::Delimited => self.is_cut = true,
             _ => self.is_barred = true,
         }
     }
@@ -202,7 +200,7 @@ impl Nodes {
         outdated
     }
 
-    /// Whether the client runs a release after 0.5.0.
+    /// Whether the client has asked for [`Service::Delimited`].
     pub fn is_delimited(&self, client: u64) -> bool {
         self.connections.borrow().get(&client).is_some_and(|found| found.service == Service::Delimited)
     }
@@ -273,9 +271,7 @@ impl Nodes {
         let offset = host.stream_offset();
         let turn_start = self.turn_start.get().unwrap_or(offset);
         self.turn_start.set(Some(turn_start));
-        // Do not cut early for a sender of release 0.4, because each cut costs it a new connection and a pause.
-        let is_cheaper_later = connection.service >= Service::Batches
-            && (follows_long_reads || offset >= turn_start + FULL_TURN_BYTES);
+        let is_cheaper_later = follows_long_reads || offset >= turn_start + FULL_TURN_BYTES;
         let has_room = bytes < free.clamp(LONG_READ_BYTES, LONG_BATCH_BYTES) && !is_cheaper_later;
         if has_room {
             self.set_logged_bytes(connection, bytes);
@@ -411,24 +407,15 @@ impl Nodes {
     /// A planned hand-over begins. Logs that for each unshared batch, whose client may still be reading long replies
     /// when the connection ends. The sender must not take that end for a failure of this leader (P16).
     pub fn announce_hand_over<H: Handles>(&self, host: &impl Host<H>) {
-        if !host.admits().is_open() || !host.status().leader_gives_receipts {
+        if !host.admits().is_open() {
             return;
         }
         let connections = self.connections.borrow();
-        // A sender of release 0.4 counts no failed leaders, and does not know this record.
-        let unshared = connections.values().filter(|it| it.service >= Service::Batches && !it.is_shared());
+        let unshared = connections.values().filter(|it| !it.is_shared());
         for issuer in unshared.filter_map(|connection| connection.issuer.as_ref()) {
             host.receipts().begin_giving();
             self.due.borrow_mut().closed.push(BatchName { number: HAND_OVER, ..issuer.tag.name });
         }
-    }
-
-    /// `RAFT.FORWARD RECALL`, for a client that waits for a key. Returns whether its wait must end, with a redirection.
-    pub fn recall(&self, client: u64) -> bool {
-        let mut connections = self.connections.borrow_mut();
-        let found =
-            connections.get_mut(&client).filter(|found| found.is_pipelined() && found.issuer.is_none());
-        found.map(|connection| connection.is_barred = true).is_some()
     }
 
     /// Logs the receipts of this turn. All its effects are in the stream, and the gate has yet to close its batch.

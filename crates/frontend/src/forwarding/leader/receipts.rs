@@ -7,7 +7,7 @@
 //! The filter counts the commands that were begun, and the replies are copied from the socket's output. A command that
 //! is counted but has no reply is of unknown outcome, whatever the reason is.
 //!
-//! An answer that has a delimiter on the connection is logged as a bulk string, so its length is in the receipt.
+//! Each answer is logged as a bulk string, so its length is in the receipt.
 
 use crate::forwarding::host::{Effect, Fact, Handles, Host};
 use crate::forwarding::output_copies::{self, Length, OutputCopies};
@@ -181,17 +181,13 @@ impl Issuer {
     fn add_answer(&mut self, place: Range<usize>, nonce: &[u8]) {
         let answer = &self.output[place];
         self.replies += usize::from(!matches!(Aside::of(answer, nonce), Some(Aside::Note(_))));
-        match self.framing.is_delimited() {
-            true => write_bulk(&mut self.answers, answer),
-            false => self.answers.extend_from_slice(answer),
-        }
+        write_bulk(&mut self.answers, answer);
     }
 
     /// The server adds no delimiter to a connection that it is freeing. All output behind the last delimiter belongs to
     /// the last command. It counts only if it is one whole reply, because the server may have dropped a part.
     fn read_last(&mut self, nonce: &[u8]) {
-        let is_due =
-            self.framing.is_delimited() && self.replies < self.begun() && self.replies + 1 == self.seen;
+        let is_due = self.replies < self.begun() && self.replies + 1 == self.seen;
         if is_due && ReplyEnd::default().find(&self.output) == Ok(Some(self.output.len())) {
             self.add_answer(0..self.output.len(), nonce);
         }

@@ -222,7 +222,7 @@ impl<H: Handles> Sender<H> {
                 if refusal.is_some() {
                     self.drop_part(host, client.batch, client.id);
                 } else {
-                    // A leader of release 0.2 answers with an error, and is not asked again.
+                    // A leader that answers with an error is not asked again.
                     for (reply, script) in replies.iter().zip(scripts.drain(..replies.len())) {
                         self.scripts.learn_from_leader(script.hash, reply);
                         client.settle_script(&mut self.scripts, &script.hash);

@@ -146,11 +146,6 @@ impl<S> Pipeline<S> {
         Some(())
     }
 
-    /// Whether a command of the batch under way may wait for a key.
-    pub fn may_wait(&self) -> bool {
-        self.commands.range(..self.sent).any(|command| command.verb == Verb::Block)
-    }
-
     pub fn unanswered(&self) -> usize {
         self.commands.len()
     }

@@ -11,8 +11,6 @@ use std::time::Duration;
 /// The connection of the batch has ended.
 pub struct InDoubtBatch {
     pub nonce: Bytes,
-    /// Each answer in the receipts is wrapped in a bulk string.
-    pub is_delimited: bool,
     pub since: Duration,
 }
 
@@ -149,18 +147,15 @@ impl Receipts {
     /// get no more receipts for the batch, or after [`Receipts::note_gap`].
     pub fn settle(&mut self) -> Verdict {
         let record = self.own_record().map(|at| self.records.swap_remove(at)).unwrap_or_default();
-        let InDoubtBatch { nonce, is_delimited, .. } =
-            self.in_doubt.take().expect("only a batch in doubt is settled");
+        let InDoubtBatch { nonce, .. } = self.in_doubt.take().expect("only a batch in doubt is settled");
         let has_gap = self.has_gap || record.has_gap || self.split_turn.is_some();
         let mut verdict = Verdict { answers: Vec::new(), replies: 0, begun: record.begun, has_gap };
         let mut output = Bytes::from(record.output);
         while let Ok(Some(length)) = ReplyEnd::default().find(&output) {
-            let mut answer = output.split_to(length);
-            if is_delimited {
-                // An empty answer may come from a surplus delimiter, so the later answers cannot be trusted (P24).
-                let Ok(Some((Part::Bulk(content @ [_, ..]), _))) = parse_part(&answer) else { break };
-                answer = answer.slice_ref(content);
-            }
+            let wrapped = output.split_to(length);
+            // An empty answer may come from a surplus delimiter, so the later answers cannot be trusted (P24).
+            let Ok(Some((Part::Bulk(content @ [_, ..]), _))) = parse_part(&wrapped) else { break };
+            let answer = wrapped.slice_ref(content);
             match Aside::of(&answer, &nonce) {
                 // The leader has executed nothing from here on.
                 Some(Aside::Redirection(_) | Aside::Later) => {

@@ -2,9 +2,6 @@
 //!
 //! The log is final for a batch once an entry of a later term is committed. While the leader stays, it is asked to close the
 //! connection, and logs that.
-//!
-//! A command that has waited for a key since before the last member's upgrade would have no receipt. The leader is asked to
-//! *recall* such commands: it sends them back, and they come again with a tag.
 
 use super::Sender;
 use super::batch::{ForwardedBatch, Part};
@@ -24,9 +21,7 @@ use std::time::Duration;
 pub(super) const GRACE: Duration = Duration::from_secs(10);
 /// The interval between requests that the leader close the connection of a batch in doubt.
 const CLOSING_PERIOD: Duration = Duration::from_millis(100);
-/// A recall is repeated, up to this limit, because it misses a command that is still in transit.
-const RECALLS: u8 = 20;
-/// The client id for batches of `RAFT.FORWARD CLOSE` and `RECALL`. No real client has this id, so their replies are
+/// The client id for batches of `RAFT.FORWARD CLOSE`. No real client has this id, so their replies are
 /// discarded.
 const THIS_NODE: u64 = 0;
 
@@ -36,21 +31,14 @@ pub(super) struct Recovery {
     in_doubt_batches: Vec<u64>,
     /// The term of the last committed entry, and this node's origin when it learnt that.
     term: (u64, Term),
-    /// The number of the last batch of `CLOSE` and `RECALL` requests.
+    /// The number of the last batch of `CLOSE` requests.
     closing: u64,
     next_closing_at: Duration,
-    /// How many more recalls may be asked for.
-    recalls: u8,
 }
 
 impl Recovery {
     pub fn has_batches_in_doubt(&self) -> bool {
         !self.in_doubt_batches.is_empty()
-    }
-
-    /// A command that may wait for a key was sent without a tag.
-    pub fn note_untagged_wait(&mut self) {
-        self.recalls = RECALLS;
     }
 
     fn is_final(&self, batch: &ForwardedBatch) -> bool {
@@ -151,7 +139,7 @@ impl<H: Handles> Sender<H> {
     /// Resolves each batch in doubt for which the log is final or the wait has timed out. Asks the leader to close the
     /// connections of the other batches.
     pub(super) fn recover(&mut self, host: &mut impl Host<H>) {
-        if !self.recovery.has_batches_in_doubt() && self.recovery.recalls == 0 {
+        if !self.recovery.has_batches_in_doubt() {
             return;
         }
         let now = host.now();
@@ -190,8 +178,7 @@ impl<H: Handles> Sender<H> {
         self.ask_for_closings(host, now);
     }
 
-    /// Sends the `CLOSE` and `RECALL` requests that are due. The replies are ignored, because the log shows the result
-    /// of a `CLOSE`.
+    /// Sends the `CLOSE` requests that are due. The replies are ignored, because the log shows the result.
     fn ask_for_closings(&mut self, host: &mut impl Host<H>, now: Duration) {
         let (status, recovery) = (host.status(), &mut self.recovery);
         let is_due = !self.batches.contains_key(&recovery.closing) && now >= recovery.next_closing_at;
@@ -202,15 +189,7 @@ impl<H: Handles> Sender<H> {
             let name = receipts.name_in_doubt()?.to_string();
             Some(encode(&[b"RAFT.FORWARD", b"CLOSE", &receipts.in_doubt.as_ref()?.nonce, name.as_bytes()]))
         };
-        let mut commands: Vec<Bytes> = recovery.in_doubt_batches.iter().filter_map(closing).collect();
-        if recovery.recalls > 0 && status.leader_gives_receipts {
-            let is_untagged =
-                |number| self.batches.get(number).is_some_and(|batch| batch.receipts.name.is_none());
-            let waits =
-                self.clients.values().any(|client| client.pipeline.may_wait() && is_untagged(&client.batch));
-            recovery.recalls = if waits { recovery.recalls - 1 } else { 0 };
-            commands.extend((recovery.recalls > 0).then(|| encode(&[b"RAFT.FORWARD", b"RECALL"])));
-        }
+        let commands: Vec<Bytes> = recovery.in_doubt_batches.iter().filter_map(closing).collect();
         if !commands.is_empty()
             && let Some(number) = self.send_own(host, THIS_NODE, commands, &target, false)
         {

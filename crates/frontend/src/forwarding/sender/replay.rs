@@ -42,8 +42,7 @@ impl Replay {
         }
     }
 
-    /// Adds a `WATCH`. A leader of an earlier release does not report `since`, and the transaction then cannot be
-    /// replayed.
+    /// Adds a `WATCH`. If the leader has not reported `since`, the transaction cannot be replayed.
     pub fn watch(&mut self, step: Step, since: Option<Index>) {
         self.is_lost |= since.is_none();
         self.push(step, since);

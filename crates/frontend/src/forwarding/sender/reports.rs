@@ -26,8 +26,8 @@ impl<H: Handles> Sender<H> {
         let outcome = match outcome {
             BatchOutcome::Replies(replies) => return self.on_replies(host, number, replies),
             BatchOutcome::Paused { size } => return self.on_paused(host, number, size),
-            BatchOutcome::InDoubt { nonce, is_delimited } => {
-                return self.on_lost(host, number, InDoubtBatch { nonce, is_delimited, since: host.now() });
+            BatchOutcome::InDoubt { nonce } => {
+                return self.on_lost(host, number, InDoubtBatch { nonce, since: host.now() });
             }
             BatchOutcome::Note(words) => {
                 let position = batch.answered();

@@ -62,15 +62,13 @@ pub(super) struct Target<'s> {
     pub node: u64,
     address: &'s str,
     term: Term,
-    gives_receipts: bool,
 }
 
 impl<'s> Target<'s> {
     pub fn of<H: Handles>(host: &impl Host<H>, status: &'s Status) -> Option<Target<'s>> {
         let address =
             if host.admits().is_open() { status.leader_addr.as_deref() } else { leader_elsewhere(status) };
-        let (term, gives_receipts) = (status.term, status.leader_gives_receipts);
-        Some(Target { node: status.leader_id?, address: address?, term, gives_receipts })
+        Some(Target { node: status.leader_id?, address: address?, term: status.term })
     }
 }
 
@@ -270,8 +268,7 @@ impl<H: Handles> Sender<H> {
     /// Whether the client may share a batch. That needs receipts, because a lost connection would otherwise disconnect
     /// all its clients.
     fn may_share(&self, client: &Client<H>, target: &Target, now: Duration) -> bool {
-        target.gives_receipts
-            && self.leadership.cannot_share != Some(target.term)
+        self.leadership.cannot_share != Some(target.term)
             && client.losses < MAX_SHARED_LOSSES
             && client.cuts < MAX_SHARED_CUTS
             && !self.long_readers.has(client.id, now)
@@ -288,8 +285,7 @@ impl<H: Handles> Sender<H> {
     ) -> Option<()> {
         if !drafts.contains_key(&key) {
             let connection = self.connections.share(&key, now)?;
-            let mut draft =
-                self.draft(host, connection, &key.forwarded_session, target, target.gives_receipts);
+            let mut draft = self.draft(host, connection, &key.forwarded_session, target, true);
             draft.forward.tag.iter_mut().for_each(|tag| tag.is_shared = true);
             drafts.insert(key.clone(), draft);
         }
@@ -317,13 +313,10 @@ impl<H: Handles> Sender<H> {
         let connection = client.connection.or_else(lend)?;
         client.connection = Some(connection);
         self.connections.set_held(connection, true);
-        let mut draft = self.draft(host, connection, forwarded_session, target, target.gives_receipts);
+        let mut draft = self.draft(host, connection, forwarded_session, target, true);
         draft.forward.continues = client.pipeline.continues();
         client.pipeline.shorten_timeout(now);
         draft.add(client, now);
-        if !target.gives_receipts && client.pipeline.may_wait() {
-            self.recovery.note_untagged_wait();
-        }
         self.send(host, draft);
         Some(())
     }
@@ -341,8 +334,7 @@ impl<H: Handles> Sender<H> {
     ) -> Option<u64> {
         let forwarded_session = Rc::new(ForwardedSession::publisher());
         let connection = self.connections.lend(&forwarded_session, target.node, is_for_client, host.now())?;
-        let is_tagged = is_for_client && target.gives_receipts;
-        let mut draft = self.draft(host, connection, &forwarded_session, target, is_tagged);
+        let mut draft = self.draft(host, connection, &forwarded_session, target, is_for_client);
         draft.batch.add(client, commands.iter().map(|_| false));
         draft.forward.commands = commands;
         self.send(host, draft);

@@ -110,7 +110,7 @@ fn last_output_of_a_closed_connection_is_logged_only_if_it_is_one_whole_reply() 
 fn logged_error_of_two_lines_goes_to_its_client_alone() {
     let mut server = Server::shared(&["INCR a", "INCR b", "INCR c"]);
     server.leader = None;
-    server.report(BatchOutcome::InDoubt { nonce: "nonce".into(), is_delimited: true });
+    server.report(BatchOutcome::InDoubt { nonce: "nonce".into() });
     server.learn(vec![server.receipt(2, 0, "$8\r\n-a\r\n-b\r\n\r\n$4\r\n:2\r\n\r\n")]);
     server.leader = Some(3);
     server.learn(vec![Logged::Term(3)]);
@@ -212,7 +212,7 @@ fn command_with_too_many_words_is_not_poison_if_its_effects_are_small() {
 #[test]
 fn only_a_node_that_has_asked_for_delimiters_gets_them() {
     assert!(Nodes::default().is_empty());
-    for (service, output) in [(Service::Batches, "+a;"), (Service::Delimited, "+a;|")] {
+    for (service, output) in [(Service::Pipeline, "+a;"), (Service::Delimited, "+a;|")] {
         let mut server = Server::greeted(service);
         server.receive(Some(shared_tag(3, 0)), "GET", 0, "+a\r\n");
         assert_eq!(server.delimited(false), output);

@@ -68,7 +68,7 @@ fn poison_command_gets_an_error_and_its_client_goes_on() {
 fn poison_write_that_was_committed_gets_its_reply() {
     let mut server = Server::after(&["INCR a", "INCR b"]);
     server.report(BatchOutcome::Poisoned { position: None, harm: Harm::Stop });
-    server.fail_over(vec![server.receipt(1, 0, ":1\r\n")]);
+    server.fail_over(vec![server.receipt(1, 0, "$4\r\n:1\r\n\r\n")]);
     assert_eq!(server.output(), format!(":1\r\n-{STOPPED_LEADER}\r\n"));
 }
 

@@ -56,7 +56,6 @@ struct Server {
     /// Whether each tag that it has taken as a leader was endorsed.
     endorsed: Vec<bool>,
     copies: OutputCopies,
-    gives_receipts: bool,
     /// The connections that were given up for a later term.
     abandoned: Vec<u64>,
     resumed: Vec<u64>,
@@ -101,7 +100,6 @@ impl Host<Server> for Server {
         let mut status =
             Status { state: State::Up, node_id: 1, leader_id, leader_addr, members, ..Status::default() };
         (status.term, status.log.lag_ms) = (self.leader.unwrap_or(0), Some(0));
-        status.leader_gives_receipts = self.gives_receipts;
         if self.is_removed {
             (status.state, status.leader_id) = (State::Removed, None);
         }
@@ -274,7 +272,6 @@ impl Server {
             pairing: SharedPairing::default(),
             endorsed: Vec::new(),
             copies: OutputCopies::default(),
-            gives_receipts: true,
             abandoned: Vec::new(),
             resumed: Vec::new(),
             reason: None,

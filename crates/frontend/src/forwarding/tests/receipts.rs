@@ -8,14 +8,17 @@ use redisraft_model::records::receipts::{Logged, Receipt};
 use redisraft_net::{BatchName, Tag};
 
 pub(super) fn in_doubt() -> BatchOutcome {
-    BatchOutcome::InDoubt { nonce: "nonce".into(), is_delimited: false }
+    BatchOutcome::InDoubt { nonce: "nonce".into() }
 }
 
 fn note(word: &'static str) -> BatchOutcome {
     BatchOutcome::Note(vec![word.into()])
 }
 
-/// The node that forwards.
+fn delimited(reply: &str) -> Vec<u8> {
+    [reply.as_bytes(), redisraft_net::Delimiter::of(b"nonce").bytes()].concat()
+}
+
 impl Server {
     pub(super) fn learn(&mut self, logged: Vec<Logged>) {
         self.forwarding.clone().sender().logged(self, logged);
@@ -51,7 +54,10 @@ impl Server {
 fn a_command_with_a_receipt_gets_its_reply_and_one_without_is_sent_again() {
     let mut server = Server::after(&["INCR a", "GET a", "INCR b", "INCR c"]);
     server.report(replies(&[":1\r\n"]));
-    server.fail_over(vec![server.receipt(1, 0, ":1\r\n"), server.receipt(3, 4, "+1\r\n:2\r\n")]);
+    server.fail_over(vec![
+        server.receipt(1, 0, "$4\r\n:1\r\n\r\n"),
+        server.receipt(3, 10, "$4\r\n+1\r\n\r\n$4\r\n:2\r\n\r\n"),
+    ]);
     assert_eq!(server.last_batch(), ["INCR c"]);
     server.report(replies(&[":3\r\n"]));
     assert_eq!((server.output().as_str(), server.reason), (":1\r\n+1\r\n:2\r\n:3\r\n", None));
@@ -65,27 +71,8 @@ fn nothing_is_sent_again_before_the_log_is_final() {
     server.report(in_doubt());
     server.pass(WAIT);
     assert_eq!((server.sent(), server.is_cut_off), (vec![1], false));
-    server.learn(vec![server.receipt(1, 0, ":1\r\n"), Logged::Term(3)]);
+    server.learn(vec![server.receipt(1, 0, "$4\r\n:1\r\n\r\n"), Logged::Term(3)]);
     assert_eq!((server.sent(), server.output().as_str()), (vec![1], ":1\r\n"));
-}
-
-#[test]
-fn a_wait_from_before_the_last_upgrade_is_recalled_and_sent_again_with_a_tag() {
-    let mut server = Server::after(&[]);
-    server.gives_receipts = false;
-    server.run("BRPOP jobs 0");
-    (0..3).for_each(|_| server.pass(WAIT));
-    assert_eq!((server.sent(), server.batches[0].tag.is_some()), (vec![1], false));
-    server.gives_receipts = true;
-    server.pass(WAIT);
-    assert_eq!(server.last_batch(), ["RAFT.FORWARD RECALL"]);
-    let Forward { client, number, .. } = server.batches[0];
-    let report = Forwarded { client, number, outcome: redirected() };
-    server.forwarding.clone().sender().answered(&mut server, report);
-    server.report(replies(&["+OK\r\n"]));
-    (0..3).for_each(|_| server.pass(WAIT));
-    assert_eq!(server.last_batch(), ["BRPOP jobs 0"]);
-    assert_eq!((server.sent(), server.batches[2].tag.is_some()), (vec![1, 1, 1], true));
 }
 
 #[test]
@@ -94,7 +81,7 @@ fn a_receipt_of_an_earlier_batch_answers_nothing() {
     server.report(replies(&[":1\r\n"]));
     server.run("INCR b");
     server.pass(Duration::ZERO);
-    server.fail_over(vec![server.receipt(1, 0, ":1\r\n")]);
+    server.fail_over(vec![server.receipt(1, 0, "$4\r\n:1\r\n\r\n")]);
     assert_eq!((server.sent(), server.output().as_str()), (vec![1, 1, 1], ":1\r\n"));
 }
 
@@ -111,7 +98,7 @@ fn a_receipt_of_a_cloned_gateway_answers_nothing() {
         let number = clone.batches[0].tag.unwrap().on(nonce.as_bytes()).name.number;
         let output = "+theirs\r\n".into();
         let foreign = Receipt { client: 1, number, begun: 1, output, ..Receipt::default() };
-        server.fail_over(vec![Logged::Receipt(foreign), server.receipt(1, 0, "+ours\r\n")]);
+        server.fail_over(vec![Logged::Receipt(foreign), server.receipt(1, 0, "$7\r\n+ours\r\n\r\n")]);
         assert_eq!(server.output(), "+ours\r\n", "{nonce}");
     }
 }
@@ -122,12 +109,12 @@ fn a_write_whose_receipt_may_be_missing_is_never_sent_again() {
     let first = Server::after(&["INCR a"]);
     for (logged, reason) in [
         (vec![first.receipt(1, 0, "")], Some(Disconnect::NoReply)),
-        (vec![first.receipt(1, 4, ":1\r\n")], Some(Disconnect::Gap)),
+        (vec![first.receipt(1, 10, "$4\r\n:1\r\n\r\n")], Some(Disconnect::Gap)),
         (vec![Logged::Gap], Some(Disconnect::Gap)),
         (vec![split(5, false)], Some(Disconnect::Gap)),
         (vec![split(5, false), split(9, false), split(9, true)], Some(Disconnect::Gap)),
         (vec![split(5, false), split(5, false), split(5, true)], None),
-        (vec![first.receipt(1, 0, "-MOVED 0 ? nonce\r\n")], None),
+        (vec![first.receipt(1, 0, "$18\r\n-MOVED 0 ? nonce\r\n\r\n")], None),
     ] {
         let mut server = Server::after(&["INCR a"]);
         server.fail_over(logged.clone());
@@ -182,7 +169,7 @@ fn a_former_leader_is_awaited_for_a_reply_that_the_log_lacks() {
     assert_eq!((server.output().as_str(), server.is_cut_off), (":1\r\n", false));
 
     let mut server = Server::after(&["INCR a"]);
-    server.learn(vec![server.receipt(1, 0, ":1\r\n"), Logged::Term(3)]);
+    server.learn(vec![server.receipt(1, 0, "$4\r\n:1\r\n\r\n"), Logged::Term(3)]);
     assert_eq!(server.abandoned, [server.batches[0].client]);
 }
 
@@ -206,14 +193,6 @@ fn a_node_that_has_joined_again_does_not_wait_for_its_former_receipts() {
     server.pass(Duration::ZERO);
     assert_eq!((server.reason, server.output().as_str()), (Some(Disconnect::Gap), ""));
     assert_eq!(server.batches.len(), 1, "the write may have been executed");
-}
-
-#[test]
-fn no_batch_is_tagged_while_a_node_would_show_its_receipts() {
-    let mut server = Server { gives_receipts: false, ..Server::after(&[]) };
-    server.run("INCR a");
-    server.pass(Duration::ZERO);
-    assert_eq!(server.batches[0].tag, None);
 }
 
 #[test]
@@ -292,7 +271,7 @@ pub(super) const NAME: BatchName = BatchName { origin: 1, client: 2, number: 3 }
 impl Server {
     /// The leader of term 5, to which a batch for `term` comes.
     pub(super) fn leading(term: u64, writes: usize) -> Server {
-        let mut server = Server::greeted(Service::Pipeline);
+        let mut server = Server::greeted(Service::Delimited);
         server.take_tag(Tag {
             name: NAME,
             term,
@@ -326,6 +305,12 @@ impl Server {
         !forwarding.nodes.is_barred(CLIENT)
     }
 
+    /// Executes a command, and puts a delimiter behind its reply.
+    pub(super) fn answer(&mut self, name: &str, effects: u64, reply: &str) {
+        self.execute(name, effects, "");
+        self.unwritten.extend(delimited(reply));
+    }
+
     /// Ends a turn, and returns its records.
     pub(super) fn end_turn(&mut self) -> String {
         self.forwarding.clone().nodes.end_turn(self);
@@ -334,12 +319,10 @@ impl Server {
 }
 
 #[test]
-fn a_hand_over_is_announced_only_for_unshared_batches_of_senders_that_know_the_record() {
+fn a_hand_over_is_announced_only_for_unshared_batches() {
     let record = format!("{:x}.{:x}.0 closed\n", NAME.origin, NAME.client);
-    for (service, is_shared, logged) in
-        [(Service::Batches, false, &record[..]), (Service::Batches, true, ""), (Service::Pipeline, false, "")]
-    {
-        let mut server = Server::greeted(service);
+    for (is_shared, logged) in [(false, &record[..]), (true, "")] {
+        let mut server = Server::greeted(Service::Delimited);
         server.take_tag(Tag {
             name: NAME,
             term: 5,
@@ -348,7 +331,7 @@ fn a_hand_over_is_announced_only_for_unshared_batches_of_senders_that_know_the_r
             client_address: None,
             endorser: None,
         });
-        server.execute("GET", 0, "+a\r\n");
+        server.answer("GET", 0, "+a\r\n");
         server.forwarding.nodes.announce_hand_over(&server);
         assert_eq!(server.end_turn(), logged);
     }
@@ -357,12 +340,12 @@ fn a_hand_over_is_announced_only_for_unshared_batches_of_senders_that_know_the_r
 #[test]
 fn the_replies_before_a_write_are_logged_with_it_and_those_after_it_are_not() {
     let mut server = Server::leading(5, 3);
-    server.execute("GET", 0, "+a\r\n");
-    server.execute("SETNX", 0, ":0\r\n");
+    server.answer("GET", 0, "+a\r\n");
+    server.answer("SETNX", 0, ":0\r\n");
     assert_eq!(server.end_turn(), "");
-    server.execute("INCR", 20, ":1\r\n");
-    server.execute("GET", 0, "+b\r\n");
-    assert_eq!(server.end_turn(), "1.2.3 3 0 c +a;:0;:1;\n");
+    server.answer("INCR", 20, ":1\r\n");
+    server.answer("GET", 0, "+b\r\n");
+    assert_eq!(server.end_turn(), "1.2.3 3 0 1e $4;+a;;$4;:0;;$4;:1;;\n");
     assert!(server.receipts.are_given() && server.copies.of(SOCKET).is_none());
 }
 
@@ -370,15 +353,15 @@ fn the_replies_before_a_write_are_logged_with_it_and_those_after_it_are_not() {
 fn a_pop_counts_as_begun_only_when_it_has_been_served() {
     let mut server = Server::leading(5, 2);
     let nodes = &server.forwarding.clone().nodes;
-    server.execute("INCR", 20, ":1\r\n");
+    server.answer("INCR", 20, ":1\r\n");
     server.execute("BRPOP", 0, "");
     nodes.park(&mut server, CLIENT, &[]);
-    assert_eq!(server.end_turn(), "1.2.3 1 0 4 :1;\n");
+    assert_eq!(server.end_turn(), "1.2.3 1 0 a $4;:1;;\n");
     server.offset += 20;
     assert_eq!(server.end_turn(), "");
-    server.unwritten = b"+job\r\n".to_vec();
+    server.unwritten = delimited("+job\r\n");
     nodes.wake(&mut server, CLIENT);
-    assert_eq!(server.end_turn(), "1.2.3 2 4 6 +job;\n");
+    assert_eq!(server.end_turn(), "1.2.3 2 a c $6;+job;;\n");
 }
 
 #[test]
@@ -406,9 +389,9 @@ fn a_batch_is_executed_only_in_its_term_and_within_one_leadership() {
 #[test]
 fn replies_that_a_broken_connection_has_left_unwritten_are_logged() {
     let mut server = Server::leading(5, 1);
-    server.execute("PUBLISH", 20, ":1\r\n");
+    server.answer("PUBLISH", 20, ":1\r\n");
     server.forwarding.clone().forget(&mut server, CLIENT);
-    assert_eq!(server.end_turn(), "1.2.3 1 0 4 :1;\n");
+    assert_eq!(server.end_turn(), "1.2.3 1 0 a $4;:1;;\n");
 }
 
 #[test]
@@ -423,8 +406,8 @@ fn a_write_behind_long_replies_is_sent_back() {
 #[test]
 fn a_closing_follows_the_last_receipt_of_its_connection() {
     let mut server = Server::leading(5, 2);
-    server.execute("INCR", 20, ":1\r\n");
+    server.answer("INCR", 20, ":1\r\n");
     server.forwarding.clone().nodes.close(&mut server, b"nonce", NAME);
     assert!(server.is_cut_off && !server.execute("INCR", 0, ""));
-    assert_eq!(server.end_turn(), "1.2.3 1 0 4 :1;\n1.2.3 closed\n");
+    assert_eq!(server.end_turn(), "1.2.3 1 0 a $4;:1;;\n1.2.3 closed\n");
 }

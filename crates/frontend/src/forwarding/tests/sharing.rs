@@ -154,14 +154,6 @@ fn leader_of_an_earlier_release_gets_a_connection_for_each_client() {
 }
 
 #[test]
-fn nothing_is_shared_without_receipts() {
-    let mut server = Server { gives_receipts: false, ..Server::after(&[]) };
-    [CLIENT, OTHER].into_iter().for_each(|client| server.run_as(client, "INCR a"));
-    server.pass(Duration::ZERO);
-    assert_eq!(server.connections(), [1, 2]);
-}
-
-#[test]
 fn client_that_leaves_is_not_sent_again_and_its_reply_goes_to_nobody() {
     for fails in [false, true] {
         let mut server = Server::shared(&["INCR a", "INCR b"]);
@@ -179,7 +171,7 @@ fn client_that_leaves_is_not_sent_again_and_its_reply_goes_to_nobody() {
 #[test]
 fn crash_within_a_batch_gives_each_client_its_part_or_sends_it_again() {
     let mut server = Server::shared(&["INCR a", "INCR b; INCR c", "INCR d"]);
-    server.fail_over(vec![server.receipt(2, 0, ":1\r\n:2\r\n")]);
+    server.fail_over(vec![server.receipt(2, 0, "$4\r\n:1\r\n\r\n$4\r\n:2\r\n\r\n")]);
     assert_eq!(server.last_batch(), ["INCR c", "INCR d"]);
     server.report(replies(&[":3\r\n", ":4\r\n"]));
     assert_eq!((server.outputs(), server.reason), ([":1;", ":2;:3;", ":4;"].map(String::from), None));
@@ -188,7 +180,7 @@ fn crash_within_a_batch_gives_each_client_its_part_or_sends_it_again() {
 #[test]
 fn write_without_a_logged_reply_disconnects_only_its_client() {
     let mut server = Server::shared(&["INCR a", "GETDEL long", "INCR c"]);
-    server.fail_over(vec![server.receipt(2, 0, ":1\r\n")]);
+    server.fail_over(vec![server.receipt(2, 0, "$4\r\n:1\r\n\r\n")]);
     assert_eq!((server.last_batch(), server.reason), (vec!["INCR c".into()], Some(Disconnect::NoReply)));
     server.report(replies(&[":3\r\n"]));
     assert_eq!(server.outputs(), [":1;", "", ":3;"]);
@@ -284,31 +276,31 @@ pub(super) fn shared_tag(number: u64, writes: usize) -> Tag {
 
 #[test]
 fn two_batches_in_one_turn_each_get_a_receipt_with_their_own_replies() {
-    let mut server = Server::greeted(Service::Batches);
+    let mut server = Server::greeted(Service::Delimited);
     server.take_tag(shared_tag(3, 1));
-    server.execute("INCR", 20, ":1\r\n");
-    server.execute("GET", 0, "+a\r\n");
+    server.answer("INCR", 20, ":1\r\n");
+    server.answer("GET", 0, "+a\r\n");
     server.take_tag(shared_tag(4, 1));
-    server.execute("INCR", 20, ":2\r\n");
-    assert_eq!(server.end_turn(), "1.2.4 1 0 4 :2;\n1.2.3 1 0 4 :1;\n");
+    server.answer("INCR", 20, ":2\r\n");
+    assert_eq!(server.end_turn(), "1.2.4 1 0 a $4;:2;;\n1.2.3 1 0 a $4;:1;;\n");
 }
 
 #[test]
 fn batch_is_cut_while_the_replies_to_the_one_before_cannot_be_written() {
-    let mut server = Server { is_clogged: true, ..Server::greeted(Service::Batches) };
+    let mut server = Server { is_clogged: true, ..Server::greeted(Service::Delimited) };
     server.take_tag(shared_tag(3, 0));
-    server.execute("GET", 0, "+a\r\n");
+    server.answer("GET", 0, "+a\r\n");
     server.take_tag(shared_tag(4, 1));
     assert!(!server.execute("INCR", 0, ""));
     server.is_clogged = false;
     server.take_tag(shared_tag(5, 1));
-    server.execute("INCR", 20, ":2\r\n");
-    assert_eq!(server.end_turn(), "1.2.5 1 0 4 :2;\n");
+    server.answer("INCR", 20, ":2\r\n");
+    assert_eq!(server.end_turn(), "1.2.5 1 0 a $4;:2;;\n");
 }
 
 #[test]
 fn write_behind_a_long_read_is_cut_off_and_the_next_batch_runs() {
-    let mut server = Server::greeted(Service::Batches);
+    let mut server = Server::greeted(Service::Delimited);
     server.take_tag(shared_tag(3, 3));
     assert!(server.execute("LPOP", 20, &format!("+{}\r\n", "x".repeat(leader::LONG_READ_BYTES))));
     assert!(server.execute("INCR", 20, ":1\r\n"), "the reply to a write is logged in any case");
@@ -321,7 +313,7 @@ fn write_behind_a_long_read_is_cut_off_and_the_next_batch_runs() {
 
 #[test]
 fn write_is_cut_off_before_it_would_split_the_turn() {
-    let mut server = Server::greeted(Service::Batches);
+    let mut server = Server::greeted(Service::Delimited);
     server.take_tag(shared_tag(3, 2));
     assert!(server.execute("SET", leader::FULL_TURN_BYTES, "+OK\r\n") && !server.execute("INCR", 0, ""));
     server.end_turn();
@@ -331,7 +323,7 @@ fn write_is_cut_off_before_it_would_split_the_turn() {
 
 #[test]
 fn shared_reads_are_cut_off_behind_megabytes_of_replies() {
-    let mut server = Server::greeted(Service::Batches);
+    let mut server = Server::greeted(Service::Delimited);
     server.take_tag(shared_tag(3, 0));
     assert!(server.execute("GET", 0, &"x".repeat(leader::SHARED_BACKLOG_BYTES)));
     assert!(!server.execute("GET", 0, ""));
@@ -339,7 +331,7 @@ fn shared_reads_are_cut_off_behind_megabytes_of_replies() {
 
 #[test]
 fn only_a_write_on_a_connection_of_its_own_waits_for_a_pause() {
-    let mut server = Server { is_paused: true, ..Server::greeted(Service::Batches) };
+    let mut server = Server { is_paused: true, ..Server::greeted(Service::Delimited) };
     server.take_tag(shared_tag(3, 2));
     assert!(server.execute("GET", 0, "") && !server.execute("INCR", 0, ""));
     assert_eq!(server.forwarding.nodes.error_if_cut(CLIENT).as_deref(), Some("LATER nonce"));
@@ -349,7 +341,7 @@ fn only_a_write_on_a_connection_of_its_own_waits_for_a_pause() {
 
 #[test]
 fn slow_script_during_a_cut_ends_the_connection() {
-    let mut server = Server::greeted(Service::Batches);
+    let mut server = Server::greeted(Service::Delimited);
     server.take_tag(shared_tag(3, 0));
     server.execute("GET", 0, &"x".repeat(leader::SHARED_BACKLOG_BYTES));
     server.execute("GET", 0, "");
@@ -360,14 +352,14 @@ fn slow_script_during_a_cut_ends_the_connection() {
 
 #[test]
 fn shared_batch_never_joins_an_open_transaction() {
-    let mut server = Server { is_queuing: true, ..Server::greeted(Service::Batches) };
+    let mut server = Server { is_queuing: true, ..Server::greeted(Service::Delimited) };
     server.take_tag(shared_tag(3, 1));
     assert!(server.is_cut_off && !server.execute("INCR", 0, ""));
 }
 
 #[test]
 fn leader_names_the_running_command_by_its_position() {
-    let mut server = Server::greeted(Service::Batches);
+    let mut server = Server::greeted(Service::Delimited);
     server.take_tag(shared_tag(3, 0));
     (0..3).for_each(|_| assert!(server.execute("GET", 0, "")));
     assert_eq!(
@@ -379,7 +371,7 @@ fn leader_names_the_running_command_by_its_position() {
 #[test]
 fn only_a_command_on_a_connection_of_its_own_waits_at_a_fence() {
     for (is_in_transaction, error) in [(false, "LATER nonce"), (true, "MOVED 0 ? nonce")] {
-        let mut server = Server::greeted(Service::Batches);
+        let mut server = Server::greeted(Service::Delimited);
         server.take_tag(shared_tag(3, 2));
         server.execute("INCR", 0, "");
         assert_eq!(

@@ -160,15 +160,6 @@ fn a_read_is_unblocked_at_once_but_behind_the_earlier_replies() {
 }
 
 #[test]
-fn a_pop_without_receipts_goes_on_waiting() {
-    let mut server = Server { gives_receipts: false, ..Server::after(&[]) };
-    server.run("BRPOP q 0");
-    server.pass(Duration::ZERO);
-    server.unblock();
-    assert_eq!([server.output(), server.output_of(ADMIN)], ["", ":0\r\n"]);
-}
-
-#[test]
 fn the_caller_of_unblock_is_answered_when_the_client_leaves_or_the_role_changes() {
     for (is_gone, result) in [(true, ":0\r\n"), (false, ":1\r\n")] {
         let mut server = Server::after(&["BRPOP q 0"]);

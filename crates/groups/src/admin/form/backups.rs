@@ -12,9 +12,6 @@ use redisraft_model::records::restore_point::{LEFT_OUT, MAXMEMORY_NOTE, PointNam
 use redisraft_resp::Reply;
 use std::sync::mpsc::channel;
 
-/// A node of release 0.5.0 answers `LOSSLESS` with its usage, which begins like this.
-const UNKNOWN_OPTION: &str = "write RAFT.CLUSTER INIT [id] FROM";
-
 /// The arguments after `FROM`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FromBackups {
@@ -51,12 +48,8 @@ impl Forming<'_> {
             words.extend((!from.restores_users).then_some("NOUSERS"));
             words.extend(self.request.is_forced.then_some("FORCE"));
             // This node has seen only the backups on its own machine, so each node checks its own for later writes.
-            let checked = [&words[..], &["LOSSLESS"]].concat();
-            let reply = match from.point.is_none().then(|| self.nodes.order(named, &checked)) {
-                Some(Err(error)) if error.contains(UNKNOWN_OPTION) => self.nodes.order(named, &words),
-                Some(reply) => reply,
-                None => self.nodes.order(named, &words),
-            };
+            words.extend(from.point.is_none().then_some("LOSSLESS"));
+            let reply = self.nodes.order(named, &words);
             reply.map(|reply| drop(told.send(notes_in(&named.name, &reply))))
         })?;
         let mut notes: Vec<String> = replies.try_iter().flatten().collect();

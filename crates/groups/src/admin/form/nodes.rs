@@ -68,7 +68,7 @@ impl Nodes<'_> {
         if let Some(error) = error.clone().filter(|it| it.is_transient() && it.cause != Cause::NoCluster) {
             return Err(error);
         }
-        check_release(&client, &leader)?;
+        check_node(&client, &leader)?;
         match error {
             Some(error) if error.cause == Cause::NoCluster => Ok(None),
             Some(error) => Err(error),
@@ -162,13 +162,12 @@ impl Nodes<'_> {
 }
 
 /// `FORM` without arguments changes nothing, and its error tells whether the node knows the command and allows it.
-fn check_release(client: &Client, address: &str) -> Result<(), CallError> {
+fn check_node(client: &Client, address: &str) -> Result<(), CallError> {
     let Reply::Error(reply) = client.call(address, &["RAFT.GROUP", "FORM"])?.1 else { return Ok(()) };
     match ErrorCode::of(&reply) {
         ErrorCode::Err => Ok(()),
-        ErrorCode::UnknownSubcommand | ErrorCode::UnknownCommand => Err(CallError::permanent(format!(
-            "{address} runs release 0.4.0 or an earlier one, or no module, and cannot take part in RAFT.GROUP FORM: \
-             upgrade it, or use RAFT.GROUP INIT and JOIN"
+        ErrorCode::UnknownCommand => Err(CallError::permanent(format!(
+            "{address} runs no module, and cannot take part in RAFT.GROUP FORM"
         ))),
         _ => Err(refusal(&reply)),
     }

@@ -21,14 +21,12 @@ impl Advice<'_> {
             {
                 None
             }
-            Condition::Ready | Condition::Unknown => {
+            Condition::Ready => {
                 reported.preflight.ineligibility.and_then(|it| self.for_ineligibility(addr, it))
             }
             Condition::Blocked => reported.unanswered.as_ref().and_then(|it| self.for_unanswered(addr, it)),
             Condition::Behind => Some(self.for_lag(addr)),
-            Condition::Silent | Condition::Abstains => {
-                Some(own_account(format!("Ask {addr} for its state:")))
-            }
+            Condition::Silent => Some(own_account(format!("Ask {addr} for its state:"))),
             // The lack of a leader hides lesser problems.
             Condition::Unhealthy(Problem::NoLeader) => reported.abstains.then(|| {
                 own_account(format!(

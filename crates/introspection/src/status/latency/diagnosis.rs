@@ -92,7 +92,7 @@ pub fn has_slow_disk(findings: &[Finding], id: NodeId) -> bool {
     findings.iter().any(|finding| finding.impact != Impact::Earlier && finding.names(id, Cause::Disk))
 }
 
-/// The timings of a member that answers. Releases before 0.5 report none.
+/// The timings of a member that answers.
 pub(super) fn timings_of<'s>(assessed: &AssessedMember<'s>) -> Option<&'s Timings> {
     assessed.health().and(assessed.member.reported.timings.as_deref())
 }

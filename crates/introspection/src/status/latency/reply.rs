@@ -74,7 +74,7 @@ fn lines(overview: &Overview, findings: &[Finding]) -> Vec<String> {
 
 fn summary(overview: &Overview) -> String {
     let Some(timings) = of_leader(overview) else {
-        return "No leader has told the time of a write. Releases before 0.5 do not.".into();
+        return "No leader has told the time of a write.".into();
     };
     let Some(write) = timings.write else {
         return "This leader has timed no write in the last minute.".into();

@@ -229,7 +229,7 @@ impl Slices {
         }
     }
 
-    fn give_up(&mut self, unread: Unread, now_us: u64) {
+    pub(super) fn give_up(&mut self, unread: Unread, now_us: u64) {
         if unread == Unread::Unable {
             log::warn!("a node cannot read its dataset in slices, so each comparison of datasets forks");
             self.is_unable = true;

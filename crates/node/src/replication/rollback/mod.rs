@@ -63,7 +63,6 @@ const ASK_PERIOD_US: u64 = 2_000_000;
 pub enum Leader {
     Unknown,
     ThisNode,
-    OfEarlierRelease,
     Other(NodeId),
 }
 
@@ -301,7 +300,6 @@ impl Partial {
         let leader = match view.leader {
             Leader::Unknown => return Ok(None),
             Leader::ThisNode => return Err("this node leads, and has nobody to ask for the keys".into()),
-            Leader::OfEarlierRelease => return Err("the leader's module is of an earlier release".into()),
             Leader::Other(leader) => leader,
         };
         let (position, asks) = match (&self.step, view.caught_up) {

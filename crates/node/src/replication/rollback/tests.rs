@@ -170,9 +170,7 @@ fn what_is_not_known_or_not_bounded_is_reloaded() {
 
 #[test]
 fn a_node_waits_for_a_leader_but_not_for_one_that_cannot_answer() {
-    for (leader, reloads) in
-        [(Leader::Unknown, false), (Leader::ThisNode, true), (Leader::OfEarlierRelease, true)]
-    {
+    for (leader, reloads) in [(Leader::Unknown, false), (Leader::ThisNode, true)] {
         let mut rollback = after("SET a 1");
         ask(&mut rollback, 9);
         assert_eq!(rollback.turn(&View { leader, now_us: u64::MAX / 2, ..view(9) }), None);
