@@ -37,7 +37,6 @@ apps searches 25
 clients searches 20
 long long-checks 30
 oldest-rust long-checks 25
-upgrades long-checks 30
 END
     for server in $(scripts/servers.sh --list); do
         # The suite runs on the first of these, and the gate has the second.
@@ -143,10 +142,10 @@ run_check() {
     local first
     first="${FIRST_SEED:-$(fresh_number)}"
     # These checks share the suite's build, whose servers need much less CPU time than unoptimised ones.
-    case "$1" in upgrade | upgrades | apps | clients | client-suites | monitoring | object-store) local -x TEST_PROFILE=checks ;; esac
+    case "$1" in upgrade | apps | clients | client-suites | monitoring | object-store) local -x TEST_PROFILE=checks ;; esac
     case "$1" in
     suite) .ci/run ;;
-    upgrade) scripts/checks/upgrade.sh "$LAST_RELEASE" ;;
+    upgrade) scripts/checks/upgrade.sh ;;
     matrix-*) PROPTEST_RNG_SEED=1 scripts/checks/matrix.sh "${1#matrix-}" ;;
     artefacts) scripts/build/artefacts.sh ;;
     packages) with_artefacts scripts/checks/try-package.sh manual notices bookworm trixie valkey upgrades tarball image compose ;;
@@ -163,7 +162,6 @@ run_check() {
     clients) on redis-8.8 scripts/checks/clients.sh ;;
     long) on redis-8.8 counted long_tests ;;
     oldest-rust) on redis-8.8 counted scripts/checks/oldest-rust.sh ;;
-    upgrades) scripts/checks/upgrade.sh ;;
     mutants-unit) mutants '^Test: (?!.*--test (server|chaos))' ;;
     mutants-server) mutants '^Test: .*--test (server|chaos)' ;;
     mutants-seeds) mutants '^Seeds: ' ;;

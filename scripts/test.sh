@@ -45,9 +45,7 @@ make_room_for_tests
 export -f build_tests lint_rust cargo_build_tests cargo_test module_of_tests server_of
 export BUILT TEST_LOGS=target/test-logs
 export REDISRAFT_SO="${REDISRAFT_SO:-$PWD/$TEST_LOGS/programs/libredisraft.so}"
-# Some tests need release 0.3.0, and this script builds only one old module. scripts/checks/upgrade.sh tests the other
-# releases.
-export FORMER_MODULE="${FORMER_MODULE:-$PWD/target/released/0.3.0/libredisraft.so}"
+export FORMER_MODULE="${FORMER_MODULE:-$PWD/target/released/$LAST_RELEASE/libredisraft.so}"
 # PROPTEST_RNG_SEED=$RANDOM draws other inputs. A plain `cargo test` draws new inputs each time.
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 

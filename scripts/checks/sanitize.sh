@@ -133,8 +133,8 @@ for kind in "${kinds[@]}"; do build_server "$kind" "$home/$kind-${versions[$kind
 [ -z "$only_builds" ] || exit 0
 [ -n "${PROGRAMS:-}" ] || build_programs
 if [ -z "${FORMER_MODULE:-}" ]; then
-    scripts/checks/upgrade.sh --build 0.3.0
-    export FORMER_MODULE="$PWD/target/released/0.3.0/libredisraft.so"
+    scripts/checks/upgrade.sh --build
+    export FORMER_MODULE="$PWD/target/released/$LAST_RELEASE/libredisraft.so"
 fi
 make_room_for_tests
 

@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# scripts/checks/upgrade.sh [VERSION ..]: rolling upgrades from releases to the working tree and back, under clients that take no
-# error. Without a VERSION: from all in the file RELEASES. Needs the history.
-# scripts/checks/upgrade.sh --build [VERSION ..]: only builds the modules of these releases, into target/released/VERSION/.
-# Without a VERSION, it builds the last release and 0.3.0, which the server tests and chaos use.
-# A server test with #[ignore = "scripts/checks/upgrade.sh VERSION runs it"] runs together with the upgrades from that release.
+# Runs the server tests that mix the working tree with the last release: rolling upgrades, the way back, and gateways
+# and groups of both releases. scripts/test.sh runs them too. Needs the history.
+#   scripts/checks/upgrade.sh --build [VERSION ..]    only builds the module of the last release, or of these releases of
+#                                                     the file RELEASES, into target/released/VERSION/
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
@@ -39,30 +38,18 @@ build() {
 
 if [ "${1:-}" = --build ]; then
     shift
-    [ "$#" -gt 0 ] || set -- "$LAST_RELEASE" 0.3.0
-    for version in "$@"; do build "$version"; done
+    for version in "${@:-$LAST_RELEASE}"; do build "$version"; done
     exit
 fi
+[ "$#" -eq 0 ] || { echo "only the last release is upgraded from, so give no argument but --build" >&2 && exit 2; }
 
-versions=("$@")
-[ "${#versions[@]}" -gt 0 ] || mapfile -t versions < <(releases)
 make_room_for_tests
+scripts/servers.sh >/dev/null # one test needs Redis 8.8
 cargo_test --no-run --test server --test tool # the second builds raftlog-tool
-for version in "${versions[@]}" 0.3.0; do build "$version"; done
+build "$LAST_RELEASE"
 log="$(mktemp)" failed=0
 trap 'rm "$log"' EXIT
-for version in "${versions[@]}"; do
-    echo "== from $version"
-    options=(upgrade:: clones::during_an_upgrade)
-    case "$version" in 0.1.0 | 0.2.0) options+=(--include-ignored --skip since_0_3) ;; esac # they lack its features
-    [ "$version" != 0.1.0 ] || options+=(--skip goes_back) # no way back is promised to it
-    export FORMER_MODULE="$PWD/target/released/$version/libredisraft.so"
-    cargo_test --test server -- "${options[@]}" 2>&1 | tee -a "$log" || failed=1
-    mapfile -t own < <(
-        ignored_tests "scripts/checks/upgrade.sh $version" || true
-        case "$version" in 0.[123].0) ;; *) ignored_tests "the releases that have gateways" ;; esac
-    )
-    [ "${#own[@]}" -eq 0 ] || cargo_test --test server -- --ignored "${own[@]}" 2>&1 | tee -a "$log" || failed=1
-done
-echo "from ${versions[*]}: $(count_tests "$log")"
+export FORMER_MODULE="$PWD/target/released/$LAST_RELEASE/libredisraft.so"
+cargo_test --test server -- upgrade:: both_releases former_release 2>&1 | tee "$log" || failed=1
+echo "from $LAST_RELEASE: $(count_tests "$log")"
 exit "$failed"

@@ -1,7 +1,7 @@
 //! Gateways: servers beside an application that are no members.
 
 use crate::certificates::{Authority, settings};
-use crate::upgrade::{former_module, released_module};
+use crate::upgrade::former_module;
 use cluster::strict::{Manner, Strict, verify, without_errors};
 use cluster::{
     Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, free_port, holds_within, seconds, serial,
@@ -132,19 +132,16 @@ fn clients_and_subscribers_of_a_gateway_outlive_each_server() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn gateway_of_release_0_4_hides_the_failures_of_newer_members() {
-    outlive_each_server(None, Some(released_module("0.4.0")));
+fn gateway_of_the_former_release_hides_the_failures_of_newer_members() {
+    outlive_each_server(None, Some(former_module()));
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn gateway_hides_the_failures_of_members_of_release_0_4() {
-    outlive_each_server(Some(released_module("0.4.0")), None);
+fn gateway_hides_the_failures_of_members_of_the_former_release() {
+    outlive_each_server(Some(former_module()), None);
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh runs it for the releases that have gateways"]
 fn gateways_of_both_releases_hide_an_upgrade_of_the_members_and_the_way_back() {
     let (_serial, former) = (serial(seconds(400)), Some(former_module()));
     let mut cluster = forwarding(Options { library: former.clone(), ..Options::default() });

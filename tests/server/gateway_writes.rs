@@ -1,7 +1,7 @@
 //! How the clients of a gateway learn of writes: `CLIENT TRACKING`, and keyspace notifications.
 
 use crate::gateway::{forwarding, ready, setup, tapped_follower, wait_health};
-use crate::upgrade::released_module;
+use crate::upgrade::{former_module, upgrade};
 use cluster::{
     CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, Value, fetched_server, require, seconds,
     serial, wait_for,
@@ -352,43 +352,24 @@ fn cache_is_told_or_disconnected_while_its_connection_waits() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn gateway_refuses_tracking_and_write_events_while_a_member_runs_release_0_4() {
+fn gateways_of_both_releases_get_changed_keys_and_events_from_members_of_both() {
     let _serial = serial(seconds(300));
-    let (library, server_arguments) =
-        (Some(released_module("0.4.0")), Some("--notify-keyspace-events Egx".into()));
+    let (former, server_arguments) = (Some(former_module()), Some("--notify-keyspace-events Egx".into()));
     let mut cluster =
-        forwarding(Options { library: library.clone(), server_arguments, ..Options::default() });
-    let gateway = ready(setup(&cluster.ports()));
-    let mut wide = subscribed(&gateway, "PSUBSCRIBE __key*");
-    let restart = |cluster: &mut Cluster, node, library| {
-        cluster.server(node).terminate();
-        cluster.server(node).upgrade(None, library);
-        cluster.restart(node);
-        wait_health(cluster.server_at(node), "ready");
-    };
-    let is_refused = |command| gateway.connect().run(command).is_error("ERR");
-    for node in 0..3 {
-        for command in
-            ["CLIENT TRACKING on", "SUBSCRIBE __keyevent@0__:del", "CONFIG SET notify-keyspace-events A"]
-        {
-            wait_for(command, PATIENCE, || is_refused(command));
-        }
-        cluster.client().repeat(&["SET", "brief", "v", "PX", "1"]);
-        assert_eq!(next_event(&mut wide), "__keyevent@0__:expired brief");
-        restart(&mut cluster, node, None);
-    }
-    wait_for("the last upgrade to be noticed", PATIENCE, || !is_refused("CLIENT TRACKING on"));
-    let old_gateway = ready(Setup { library: library.clone(), ..setup(&cluster.ports()) });
-    let (mut cache, mut subscriber) =
-        (tracking(&gateway, ""), subscribed(&gateway, "SUBSCRIBE __keyevent@0__:del"));
-    let mut client = old_gateway.connect();
-    assert!(client.run("SET k v").is_ok() && client.run("DEL k").integer() == 1);
-    assert_eq!(next_event(&mut subscriber), "__keyevent@0__:del k");
-
-    // This member goes back to release 0.4, and replays a log that has records of events.
-    restart(&mut cluster, 0, library);
-    while cache.receive().is_ok() {}
-    assert!(subscriber.receive().is_err() && gateway.log_text().contains("a member runs release 0.4"));
+        forwarding(Options { size: 2, library: former.clone(), server_arguments, ..Options::default() });
+    upgrade(&mut cluster, 1, false);
     cluster.wait_converged();
+    cluster.calm();
+    // A gateway taps the follower, so each gateway meets both releases as its leader and as its member.
+    for (leader, library) in [(0, former.clone()), (0, None), (1, former), (1, None)] {
+        cluster.transfer(leader);
+        let gateway = ready(Setup { library, ..setup(&cluster.ports()) });
+        tapped_follower(&mut cluster, &gateway);
+        let mut cache = tracking(&gateway, "BCAST");
+        let mut subscriber = subscribed(&gateway, "SUBSCRIBE __keyevent@0__:del");
+        let mut client = gateway.connect();
+        assert!(client.run("SET k v").is_ok() && client.run("DEL k").integer() == 1);
+        await_invalidation(&mut cache, "k");
+        assert_eq!(next_event(&mut subscriber), "__keyevent@0__:del k");
+    }
 }

@@ -1,6 +1,6 @@
 //! Every node announces the keys and fields that expire or are evicted, as a plain server does.
 
-use crate::upgrade::released_module;
+use crate::upgrade::former_module;
 use cluster::{CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
 const ARGUMENTS: &str = "--notify-keyspace-events KEghsxe";
@@ -147,9 +147,9 @@ fn a_subscriber_hears_each_expiry_once_whoever_leads_and_none_that_is_replayed()
 }
 
 #[test]
-fn a_node_of_release_0_3_deletes_the_keys_as_before() {
+fn nodes_of_both_releases_announce_an_expiry_whichever_leads() {
     let _serial = serial(seconds(120));
-    let library = Some(released_module("0.3.0"));
+    let library = Some(former_module());
     let mut cluster = Cluster::start_with(&Options { library, ..options() });
     for node in [1, 2] {
         cluster.server(node).terminate();
@@ -158,11 +158,11 @@ fn a_node_of_release_0_3_deletes_the_keys_as_before() {
     }
     cluster.wait_converged();
     let mut listeners = [0, 2].map(|node| Listener::at(cluster.server_at(node)));
-    for (leader, events) in [(1, ["del", "expired"]), (0, ["expired", "del"])] {
+    for leader in [1, 0] {
         cluster.transfer(leader);
         play(cluster.server_at(leader), "SET a v PX 30;gone");
-        for (listener, event) in listeners.iter_mut().zip(events) {
-            assert_eq!(listener.heard().last(), Some(&format!("event@0:{event} a")), "node {leader} leads");
+        for listener in &mut listeners {
+            assert_eq!(listener.heard().pop().as_deref(), Some("event@0:expired a"), "node {leader} leads");
         }
     }
     cluster.wait_converged();

@@ -3,7 +3,7 @@
 use crate::backups::back_up;
 use crate::gateway;
 use crate::restore::{ask, confirm, expect, next, next_second, restore, run_all};
-use crate::upgrade::released_module;
+use crate::upgrade::{former_module, upgrade};
 use cluster::load::noise;
 use cluster::{Cluster, Connection, Options, PATIENCE, fetched_server, seconds, serial, wait_for};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -307,36 +307,19 @@ fn flushes_are_traced_to_their_clients(server: Option<std::path::PathBuf>) {
 }
 
 #[test]
-fn release_0_3_applies_keep_later_as_follower_and_refuses_it_as_leader() {
-    keep_later_beside("0.3.0");
-}
-
-#[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn release_0_4_applies_keep_later_as_follower_and_refuses_it_as_leader() {
-    keep_later_beside("0.4.0");
-}
-
-fn keep_later_beside(release: &str) {
+fn follower_restores_with_keep_later_under_leaders_of_both_releases() {
     let _serial = serial(seconds(300));
-    let mut cluster = Cluster::start_with(&Options {
-        size: 2,
-        library: Some(released_module(release)),
-        ..Options::default()
-    });
-    crate::upgrade::upgrade(&mut cluster, 1, false);
+    let mut cluster =
+        Cluster::start_with(&Options { size: 2, library: Some(former_module()), ..Options::default() });
+    upgrade(&mut cluster, 1, false);
     cluster.calm();
+    for (leader, follower) in [(0, 1), (1, 0)] {
+        cluster.wait_converged();
+        cluster.transfer(leader);
+        run_all(&mut cluster.connect(leader), &format!("MSET a old{leader} b old; FLUSHALL; SET b new"));
+        cluster.wait_converged();
+        restore(&cluster, follower, "RAFT.RESTORE BEFORE-FLUSH KEEP-LATER", &["brought back: 1"]);
+        assert_eq!(ask(&cluster, leader, "MGET a b").text(), format!("old{leader} new"));
+    }
     cluster.wait_converged();
-    cluster.transfer(1);
-    run_all(&mut cluster.connect(1), "MSET a old b old; FLUSHALL; SET b new");
-    let order = "RAFT.RESTORE BEFORE-FLUSH KEEP-LATER";
-    let plan = ask(&cluster, 1, order);
-    cluster.transfer(0);
-    expect(&cluster, 1, &next(&plan), &["nothing was restored"]);
-    expect(&cluster, 1, order, &["a release without KEEP-LATER", "RAFT.TRANSFER_LEADER"]);
-    cluster.transfer(1);
-    restore(&cluster, 1, order, &["brought back: 1"]);
-    assert_eq!(ask(&cluster, 1, "MGET a b").text(), "old new");
-    cluster.wait_converged();
-    assert!(!expect(&cluster, 0, "RAFT.CHANGES 1", &["FLUSHALL"]).text().contains("default"));
 }

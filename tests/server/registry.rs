@@ -2,7 +2,7 @@
 //! `INFO memory`, and the gateways in `RAFT.STATUS`.
 
 use crate::gateway::{forwarding, ready, setup};
-use crate::upgrade::released_module;
+use crate::upgrade::{former_module, upgrade};
 use cluster::{
     Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, Value, holds_within, millis, seconds,
     serial, wait_for,
@@ -242,11 +242,9 @@ fn every_member_lists_the_gateways() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.5.1 runs it"]
-fn info_at_a_gateway_shows_the_keyspace_of_a_leader_of_release_0_5() {
+fn info_at_a_gateway_shows_the_keyspace_of_a_leader_of_the_former_release() {
     let _serial = serial(seconds(120));
-    let cluster =
-        forwarding(Options { size: 1, library: Some(released_module("0.5.1")), ..Options::default() });
+    let cluster = forwarding(Options { size: 1, library: Some(former_module()), ..Options::default() });
     let gateway = ready(setup(&cluster.ports()).module_argument("leader-wait-ms=30000"));
     let mut client = gateway.connect();
     for (keys, line) in (1..).zip(["INFO", "INFO keyspace", "INFO memory keyspace", "INFO everything"]) {
@@ -260,35 +258,28 @@ fn info_at_a_gateway_shows_the_keyspace_of_a_leader_of_release_0_5() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn pubsub_counts_keep_their_old_behaviour_with_release_0_4() {
+fn leaders_of_both_releases_count_the_subscribers_and_keys_for_gateways_of_both() {
     let _serial = serial(seconds(240));
-    let library = Some(released_module("0.4.0"));
-    let mut cluster = calm(Options { size: 2, library: library.clone(), ..Options::default() });
-    let gateways = [ready(setup(&cluster.ports())), ready(Setup { library, ..setup(&cluster.ports()) })];
-    let _subscribers = gateways.each_ref().map(|gateway| after(gateway.connect(), "SUBSCRIBE c"));
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let [mut new, mut old] = gateways.each_ref().map(|gateway| after(gateway.connect(), "SET k v"));
-    expect(&mut new, "PUBSUB NUMSUB c", "c 1");
-    expect(&mut new, "PUBLISH c m", "1");
-    assert!(!new.run("INFO keyspace").text().contains("db0"));
-    let mut admin = cluster.connect(leader);
-    wait_for("the connection of the reports to close", PATIENCE, || reports_at(&mut admin) == 0);
-
-    cluster.server(follower).terminate();
-    cluster.server(follower).upgrade(None, None);
-    cluster.restart(follower);
+    let former = Some(former_module());
+    let mut cluster = calm(Options { size: 2, library: former.clone(), ..Options::default() });
+    upgrade(&mut cluster, 1, false);
     cluster.wait_converged();
-    cluster.transfer(follower);
-    let _at_leader = after(cluster.connect(follower), "SUBSCRIBE c");
-    expect(&mut new, "PUBSUB NUMSUB c", "c 2");
-    expect(&mut old, "PUBSUB NUMSUB c", "c 1");
-    expect(&mut old, "PUBLISH c m", "2");
-    // Release 0.4 ignores the list of gateways in the leader's node metadata.
-    wait_for("the list", PATIENCE, || {
-        cluster.connect(follower).run("RAFT.STATUS").to_string().contains("GATEWAY")
-    });
-    expect(&mut cluster.connect(leader), "RAFT.HEALTH CLUSTER", "healthy");
+    let gateways = [former, None].map(|library| ready(Setup { library, ..setup(&cluster.ports()) }));
+    let _subscribers = gateways.each_ref().map(|gateway| after(gateway.connect(), "SUBSCRIBE c"));
+    for leader in [0, 1] {
+        cluster.transfer(leader);
+        for gateway in &gateways {
+            let mut client = after(gateway.connect(), "SET k v");
+            expect(&mut client, "PUBSUB NUMSUB c", "c 2");
+            expect(&mut client, "PUBLISH c m", "2");
+            wait_for("the keyspace", PATIENCE, || client.run("INFO keyspace").text().contains("db0:keys=1,"));
+        }
+        let mut follower = cluster.connect(1 - leader);
+        wait_for("the list of gateways", PATIENCE, || {
+            follower.run("RAFT.STATUS").to_string().contains("GATEWAY")
+        });
+        expect(&mut follower, "RAFT.HEALTH CLUSTER", "healthy");
+    }
 }
 
 /// After a hand-over, the former leader no longer counts the subscribers of the other servers. A follower that has not

@@ -256,7 +256,7 @@ fn scans_of_a_group_survive_a_hand_over_and_a_move_of_their_key() {
 }
 
 #[test]
-fn scans_pass_between_leaders_of_this_release_and_the_former_one() {
+fn scans_pass_between_leaders_of_both_releases() {
     let _serial = serial(seconds(240));
     require!(server_name() != "redis-8.12", "a server on which the former release ends a ZSCAN");
     let mut cluster =

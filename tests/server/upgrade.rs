@@ -1,7 +1,7 @@
-//! Rolling upgrades from a released version: the last one, or that whose module `FORMER_MODULE` names.
+//! Rolling upgrades from the last release, or from the one whose module `FORMER_MODULE` names.
 
+mod features;
 mod shipped;
-mod since_0_3;
 
 use cluster::strict::{Manner, Strict, verify, without_errors};
 use cluster::{CALM, Cluster, Options, millis, seconds, serial, wait_for};

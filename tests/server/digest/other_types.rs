@@ -4,7 +4,7 @@ use super::slices::wait_for_agreement;
 use super::{compare, stray_module};
 use crate::effects::send_all;
 use crate::newer_commands::has_command;
-use crate::upgrade::released_module;
+use crate::upgrade::former_module;
 use cluster::{CALM, Cluster, Options, PATIENCE, fetched_server, require, seconds, serial, wait_for};
 
 fn options(directory: &tempfile::TempDir, size: usize) -> Options {
@@ -123,11 +123,10 @@ fn slices_and_forks_compare_bitmaps_path_hashes_and_hashes_with_templates() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn nodes_of_release_0_4_do_not_seem_to_differ() {
+fn nodes_of_both_releases_do_not_seem_to_differ() {
     let _serial = serial(seconds(300));
     let directory = tempfile::tempdir().expect("a directory");
-    let library = Some(released_module("0.4.0"));
+    let library = Some(former_module());
     let mut cluster = Cluster::start_with(&Options { library, ..options(&directory, 3) });
     let (former, upgraded) = (cluster.leader(), cluster.follower());
     send_all(&mut cluster.connect(former), "ARSET dense 0 a;ARSET sparse 5000 a;VADD vectors VALUES 2 1 0 a");

@@ -2,7 +2,7 @@
 //! dumps.
 
 use crate::backups::back_up;
-use crate::upgrade::released_module;
+use crate::upgrade::former_module;
 use cluster::{Cluster, Deployment, Options, PATIENCE, Server, Setup, Value};
 use cluster::{encode, millis, number_of, seconds, serial, wait_for};
 use redisraft_frontend::slots::{Map, Slots};
@@ -273,15 +273,13 @@ fn form_gives_no_user_more_than_its_rights() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn node_of_release_0_4_is_refused_before_any_cluster_is_founded() {
-    let _serial = serial(seconds(120));
-    let former = Options { library: Some(released_module("0.4.0")), ..single(&[]) };
-    let mut deployment = apart(1, &single(&[]));
-    for other in [Cluster::start_apart(&former), Cluster::start_with(&former)] {
-        deployment.groups.push(other);
-        refuse(&deployment, &[], "", "runs release 0.4.0 or an earlier one");
-        assert_eq!(deployment.groups[0].field(0, "raft_state"), "uninitialized");
-        deployment.groups.pop();
+fn nodes_of_both_releases_form_a_deployment_whichever_is_asked() {
+    let _serial = serial(seconds(240));
+    for libraries in [[None, Some(former_module())], [Some(former_module()), None]] {
+        let groups = libraries.map(|library| Cluster::start_apart(&Options { library, ..single(&[]) }));
+        let deployment = Deployment { groups: groups.into() };
+        form(&deployment, &[], "");
+        set_keys(&deployment, "formed");
+        assert_keys(&deployment, "formed");
     }
 }

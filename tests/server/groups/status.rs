@@ -3,7 +3,7 @@
 use super::held::HeldMove;
 use super::small;
 use crate::backups::back_up;
-use crate::upgrade::released_module;
+use crate::upgrade::former_module;
 use cluster::{Cluster, Deployment, Options, PATIENCE, holds_within, seconds, serial, slow_script, wait_for};
 
 /// Waits until the node's reply contains all `parts`. Each run of whitespace counts as one space.
@@ -107,8 +107,7 @@ fn health_all_needs_no_new_right_and_is_refused_in_a_transaction_or_during_a_scr
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn group_of_release_0_4_is_shown_and_its_settings_are_not_compared() {
+fn groups_of_both_releases_show_each_other_and_compare_their_settings() {
     let _serial = serial(seconds(120));
     let module_arguments = vec!["share-config=yes".into(), "move-pause=60000".into()];
     let start = |library| {
@@ -119,10 +118,15 @@ fn group_of_release_0_4_is_shown_and_its_settings_are_not_compared() {
             ..Options::default()
         })
     };
-    let all = Deployment::of(vec![start(Some(released_module("0.4.0"))), start(None)]);
-    all.order(1, "CONFIG SET notify-keyspace-events Ex");
+    let all = Deployment::of(vec![start(Some(former_module())), start(None)]);
     all.order(1, "RAFT.SLOTS BALANCE WAIT");
-    wait_served(&all.groups[1], 0);
-    let parts = ["a 8192 healthy 1 of 1 0 0.4.0", "group a: the release of its leader tells neither"];
-    assert!(!wait_reply(&all.groups[1], 0, "RAFT.STATUS ALL", &parts).contains("DIFFER"));
+    all.order(1, "CONFIG SET maxmemory-policy volatile-ttl");
+    let [a, b] = [0, 1].map(|group| {
+        let module = all.groups[group].field(0, "raft_version");
+        format!("{} 8192 healthy 1 of 1 0 {module} ", Deployment::name(group))
+    });
+    for group in &all.groups {
+        wait_served(group, 0);
+        wait_reply(group, 0, "RAFT.STATUS ALL", &[&a, &b, "the groups DIFFER in maxmemory-policy"]);
+    }
 }

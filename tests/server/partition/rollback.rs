@@ -6,7 +6,7 @@
 use crate::effects::{data_commands, description, prepare, samples, send_all};
 use crate::implicit_deletions::Listener;
 use crate::newer_commands::{blessed, has_command};
-use crate::upgrade::released_module;
+use crate::upgrade::{former_module, upgrade};
 use cluster::{Cluster, Connection, Fault, Options, PATIENCE, Value};
 use cluster::{fetched_server, full_run, millis, number_of, require, seconds, serial, wait_for};
 use redisraft_search::arguments::{Generator, Samples};
@@ -269,19 +269,19 @@ fn a_node_with_an_unknown_module_is_rolled_back_by_a_reload() {
 }
 
 #[test]
-fn under_a_leader_of_release_0_3_a_node_is_rolled_back_by_a_reload() {
+fn nodes_of_both_releases_are_rolled_back_by_keys_under_a_leader_of_the_other() {
     let _serial = serial(seconds(300));
-    let mut cluster = Cluster::start_with(&Options { library: Some(released_module("0.3.0")), ..options() });
-    let node = cluster.follower();
-    cluster.server(node).terminate();
-    cluster.server(node).upgrade(None, None);
-    cluster.restart(node);
-    cluster.calm();
-    cluster.wait_converged();
-    cluster.transfer(node);
-    let mut stage = Stage::of(cluster);
-    stage.depose(&[]);
-    stage.heal_by_reload("the leader's module is of an earlier release");
+    for upgraded in [&[0][..], &[1, 2]] {
+        let mut cluster = Cluster::start_with(&Options { library: Some(former_module()), ..options() });
+        upgraded.iter().for_each(|node| upgrade(&mut cluster, *node, false));
+        cluster.calm();
+        cluster.wait_converged();
+        cluster.transfer(0);
+        let mut stage = Stage::of(cluster);
+        stage.depose(&[]);
+        stage.heal_by_keys();
+        stage.assert_equal();
+    }
 }
 
 #[test]

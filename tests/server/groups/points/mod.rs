@@ -4,7 +4,7 @@ mod chain;
 mod figures;
 
 use super::refuses;
-use crate::upgrade::{released_module, upgrade};
+use crate::upgrade::former_module;
 use cluster::damage::raftlog_tool;
 use cluster::{Cluster, Deployment, Options, PATIENCE, Server, Value, seconds, serial, wait_for};
 
@@ -145,20 +145,16 @@ fn clients_go_on_if_a_hold_is_never_released() {
 }
 
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
-fn group_of_release_0_4_is_refused_until_its_leader_is_upgraded() {
+fn groups_of_both_releases_take_a_point_whichever_is_asked() {
     let _serial = serial(seconds(240));
-    let former = Options { library: Some(released_module("0.4.0")), ..with_backups(2) };
-    let mut groups = vec![Cluster::start_with(&with_backups(1)), Cluster::start_with(&former)];
-    groups[1].calm();
-    let mut deployment = Deployment::of(groups);
-    wait_refused(&deployment, "the leader of group b runs release 0.4 or older");
-
-    upgrade(&mut deployment.groups[1], 1, false);
-    deployment.groups[1].wait_converged();
-    deployment.groups[1].transfer(1);
-    let name = take_point(&deployment, 0);
-    deployment.groups[1].wait_converged();
-    assert!(listed(deployment.groups[1].server_at(1)).iter().any(|line| line.contains(&name)));
-    assert_eq!(deployment.groups[1].field(0, "raft_backup_failure"), "");
+    let start = |library| Cluster::start_with(&Options { library, ..with_backups(1) });
+    let deployment = Deployment::of(vec![start(None), start(Some(former_module()))]);
+    deployment.order(0, "RAFT.SLOTS BALANCE WAIT");
+    for asked in 0..2 {
+        let name = take_point(&deployment, asked);
+        for group in &deployment.groups {
+            assert!(listed(group.server_at(0)).iter().any(|line| line.contains(&name)), "{name}");
+            assert_eq!(group.field(0, "raft_backup_failure"), "");
+        }
+    }
 }

@@ -1,6 +1,6 @@
-//! Upgrades with what came in release 0.3: shared users and settings, backups, witnesses and groups.
+//! Shared users and settings, backups, witnesses, groups, comparisons and receipts between nodes of both releases.
 
-use super::{former_module, released_module, upgrade};
+use super::{former_module, upgrade};
 use crate::backups::{back_up, load_export};
 use crate::digest::slices::{counters, wait_for_agreement};
 use crate::restore::{next_second, restore};
@@ -18,11 +18,6 @@ fn former(size: usize, arguments: &[&str]) -> Options {
         module_arguments: module_arguments.collect(),
         ..Options::default()
     }
-}
-
-/// For tests of what ends when the last node has release 0.4.
-fn of_0_3(size: usize, arguments: &[&str]) -> Options {
-    Options { library: Some(released_module("0.3.0")), ..former(size, arguments) }
 }
 
 #[track_caller]
@@ -166,60 +161,49 @@ fn slots_users_and_messages_move_between_groups_of_both_versions() {
 }
 
 #[test]
-fn the_periodic_comparison_forks_until_the_last_node_is_upgraded() {
+fn both_versions_compute_the_same_digests_without_a_fork() {
     let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_with(&of_0_3(3, &["digest-interval=1"]));
+    let mut cluster = Cluster::start_with(&former(2, &["digest-interval=1"]));
     require!(cluster.field(0, "raft_server_checked") == "yes", "slices");
-    order(&cluster, 0, "SET key value");
-    (1..3).for_each(|node| upgrade(&mut cluster, node, false));
-    cluster.wait_converged();
-    cluster.transfer(1);
-    wait_for("a comparison", PATIENCE, || cluster.number(1, "raft_digest_equal_nodes") == 3);
-    assert!(cluster.number(1, "raft_digest_rounds") == 0 && counters(&cluster, 1)[3] != "0");
-    upgrade(&mut cluster, 0, false);
-    wait_for_agreement(&cluster, 1);
-    let before = counters(&cluster, 1);
-    wait_for_agreement(&cluster, 1);
-    assert_eq!(counters(&cluster, 1), before);
+    let values = "SET text v;SET expiring 12 PXAT 9999999999999;RPUSH list a 1;SADD set a 1;ZADD ranks 1.5 a 2 b;\
+                  HSET hash f v g 1;XADD stream 5-1 f v";
+    values.split(';').for_each(|line| drop(order(&cluster, 0, line)));
+    upgrade(&mut cluster, 1, false);
+    for leader in [0, 1] {
+        cluster.wait_converged();
+        cluster.transfer(leader);
+        wait_for_agreement(&cluster, leader);
+        let before = counters(&cluster, leader);
+        wait_for_agreement(&cluster, leader);
+        assert_eq!(counters(&cluster, leader), before);
+        assert_eq!(cluster.field(leader, "raft_digest_last_difference"), "");
+    }
 }
 
 #[test]
-fn a_worker_that_waits_through_the_upgrade_gets_its_job_from_the_log() {
-    let _serial = serial(seconds(120));
-    let mut cluster = Cluster::start_with(&Options { proxied: true, ..of_0_3(3, &["follower-proxy=yes"]) });
-    (0..2).for_each(|node| upgrade(&mut cluster, node, false));
-    cluster.wait_converged();
-    cluster.transfer(0);
-    // Until the worker's node hears from the older member it asks for receipts, and it keeps that connection.
-    cluster.kill(2);
-    cluster.kill(1);
-    cluster.restart(1);
-    wait_for("a write with a receipt", PATIENCE, || cluster.connect(1).run("SET a 1").is_ok());
-    cluster.restart(2);
-    wait_for("its release to be known", PATIENCE, || order(&cluster, 1, "RAFT.STATUS").contains("0.3.0"));
-    cluster.wait_converged();
-    cluster.transfer(0);
-    let mut worker = cluster.connect(1);
-    worker.send(&["BLPOP", "jobs", "0"]).expect("sent");
-    cluster.wait_blocked(0, 1);
-    let waiting = |cluster: &Cluster| {
-        let clients = order(cluster, 0, "CLIENT LIST");
-        clients
-            .lines()
-            .find(|line| line.contains(" flags=b"))
-            .map(|line| line.split(' ').next().map(String::from))
-    };
-    let before = waiting(&cluster);
-    upgrade(&mut cluster, 2, false);
-    wait_for("the command to be sent again", seconds(30), || {
-        waiting(&cluster).is_some_and(|it| Some(it) != before)
-    });
-    cluster.wait_converged();
-    cluster.stall_commits(&cluster.ids(), 0);
-    let (mut producer, last) = (cluster.connect(0), cluster.number(0, "raft_current_index"));
-    producer.send(&["RPUSH", "jobs", "job"]).expect("sent");
-    wait_for("the entry of the pop", PATIENCE, || cluster.number(1, "raft_current_index") > last);
-    cluster.kill(0);
-    assert_eq!(worker.receive().expect("a reply").text(), "jobs job");
-    assert_eq!(cluster.number(1, "raft_proxy_recovered_reqs"), 1);
+fn a_worker_gets_its_job_from_the_receipt_of_a_dead_leader_of_the_other_version() {
+    let _serial = serial(seconds(240));
+    for upgraded in [0, 1] {
+        let mut cluster =
+            Cluster::start_with(&Options { proxied: true, ..former(3, &["follower-proxy=yes"]) });
+        upgrade(&mut cluster, upgraded, false);
+        cluster.wait_converged();
+        cluster.transfer(0);
+        // Release 0.6.0 asks for receipts only once it knows the protocol version of every member.
+        wait_for("the links of the worker's node", PATIENCE, || {
+            !order(&cluster, 1, "RAFT.INFO").contains("state=disconnected")
+        });
+        wait_for("a forwarded write", PATIENCE, || cluster.connect(1).run("SET a 1").is_ok());
+        let mut worker = cluster.connect(1);
+        worker.send(&["BLPOP", "jobs", "0"]).expect("sent");
+        cluster.wait_blocked(0, 1);
+        cluster.wait_converged();
+        cluster.stall_commits(&cluster.ids(), 0);
+        let (mut producer, last) = (cluster.connect(0), cluster.number(0, "raft_current_index"));
+        producer.send(&["RPUSH", "jobs", "job"]).expect("sent");
+        wait_for("the entry of the pop", PATIENCE, || cluster.number(1, "raft_current_index") > last);
+        cluster.kill(0);
+        assert_eq!(worker.receive().expect("a reply").text(), "jobs job");
+        assert_eq!(cluster.number(1, "raft_proxy_recovered_reqs"), 1);
+    }
 }
