@@ -1,13 +1,15 @@
 //! No limit that a user may set, no distance and no failed resolver ends a connection that the module makes for itself.
 
-use crate::gateway::{forwarding, ready, setup, wait_health};
-use crate::upgrade::released_module;
+use crate::gateway::{FORWARDING, forwarding, ready, setup, wait_health};
 use cluster::load::noise;
 use cluster::machine::{Machine, in_private_network, name_machines};
 use cluster::{
-    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, millis, seconds, serial,
-    server_name, wait_for,
+    CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, Setup, millis, peer_port,
+    seconds, serial, server_name, wait_for,
 };
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
 
 /// The lowest limits that a server accepts, and an output limit below the size of the server's output blocks.
 const LOW_LIMITS: &str = "--proto-max-bulk-len 1mb --client-query-buffer-limit 1mb --maxmemory-clients 1 \
@@ -52,14 +54,48 @@ fn gateway_and_reader_get_entries_beyond_the_members_output_limit() {
     assert!(!gateway.log_text().contains("cannot use"), "{}", gateway.log_text());
 }
 
+/// Opens a proxy for the server at `port`, and returns the proxy's port. The proxy closes a connection in place of
+/// passing on a reply with a long run of `letter`.
+fn proxy_that_fails_at(letter: u8, port: u16) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let front = listener.local_addr().unwrap().port();
+    let carry = move |client: TcpStream| {
+        let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
+        let close = || [&client, &server].map(|side| side.shutdown(Shutdown::Both).is_ok());
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let _ = io::copy(&mut &client, &mut &server);
+                close()
+            });
+            let mut chunk = [0; 1 << 14];
+            while let Ok(length @ 1..) = (&server).read(&mut chunk) {
+                let has_run = chunk[..length].windows(64).any(|bytes| bytes == [letter; 64]);
+                if has_run || (&client).write_all(&chunk[..length]).is_err() {
+                    break;
+                }
+            }
+            close();
+        });
+    };
+    thread::spawn(move || {
+        listener.incoming().flatten().for_each(|it| drop(thread::spawn(move || carry(it))))
+    });
+    front
+}
+
 #[test]
-#[ignore = "scripts/checks/upgrade.sh 0.4.0 runs it"]
 fn gateway_skips_an_entry_that_no_member_can_send() {
     let _serial = serial(seconds(180));
-    let cluster = forwarding(Options { library: Some(released_module("0.4.0")), ..calm(1) });
-    let gateway = ready(setup(&cluster.ports()));
-    let (mut earlier, mut admin) = (subscriber(&gateway), cluster.connect(0));
-    limit_output(&mut admin, "normal 1mb 0 0");
+    let of_member = Setup::with_module();
+    let (front, peer) = (proxy_that_fails_at(b'm', of_member.port), peer_port(of_member.port));
+    let addresses = format!("addr=127.0.0.1:{front} peer-addr=127.0.0.1:{peer} peer-listen=127.0.0.1:{peer}");
+    let module = Some(addresses.split(' ').chain(CALM).chain(FORWARDING).map(String::from).collect());
+    let member = Server::start(Setup { module, ..of_member });
+    assert!(member.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    member.wait_leading();
+    wait_for("shared users", PATIENCE, || member.field("raft_config_shared") == "yes");
+    let gateway = ready(setup(&[front]));
+    let (mut earlier, mut admin) = (subscriber(&gateway), member.connect());
     admin.call(&["PUBLISH", "channel", &"m".repeat(2_000_000)]).unwrap();
     assert!(earlier.receive().is_err() && gateway.log_text().contains("skips the log from entry"));
     wait_health(&gateway, "ready");
