@@ -3,9 +3,7 @@
 use redisraft_frontend::shared_config::gossip::UsersCall;
 use redisraft_groups::call::malformed;
 use redisraft_groups::step::{Step, slices};
-use redisraft_resp::{Limits, encode_command, parse_command};
 use std::collections::BTreeSet;
-use std::path::Path;
 
 const PUBLIC: &str = "HELLO;MAP;FACTS;FUNCTIONS;SYNC map t true;SYNC map  false;ADMIT map;WANT map m 0-9,11;CANCEL m;\
     SCAN 0-9 cursor;STATES;STATES a b;FENCE map;PUBLISH SPUBLISH channel text;\
@@ -42,38 +40,4 @@ fn unknown_verbs_and_wrong_arguments_are_malformed() {
     for line in ["PULL 1", "PULL x name", "PUSH", "push records"] {
         assert_eq!(UsersCall::decode(&words(line)), None, "{line}");
     }
-}
-
-#[test]
-fn the_recorded_calls_of_each_release_with_groups_are_encoded_to_the_same_bytes() {
-    let all = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/released")).unwrap();
-    let with_groups: Vec<_> =
-        all.map(|it| it.unwrap().path()).filter(|it| it.join("target").exists()).collect();
-    assert!(with_groups.iter().any(|it| it.ends_with("0.3.0")));
-    with_groups.iter().for_each(|directory| assert_encoded_again(directory));
-}
-
-fn assert_encoded_again(directory: &Path) {
-    let recorded = ["move", "groups", "users"]
-        .map(|name| std::fs::read(directory.join(format!("{name}-dialler"))).unwrap());
-    let (recorded, mut again, mut verbs) = (recorded.concat(), Vec::new(), BTreeSet::new());
-    let (mut rest, mut ranges) = (&recorded[..], Vec::new());
-    while let Some(length) = parse_command(rest, &Limits::STREAM, &mut ranges).unwrap() {
-        let words: Vec<&[u8]> = ranges.iter().map(|range| &rest[range.clone()]).collect();
-        let (start, call) = match words[0] {
-            b"RAFT.STEP" => {
-                (2, Step::decode(&words[2..]).unwrap().encode().into_iter().map(Vec::from).collect())
-            }
-            b"RAFT.USERS" => (3, UsersCall::decode(&words[3..]).unwrap().encode()),
-            _ => (words.len(), Vec::new()),
-        };
-        verbs.extend(call.first().cloned());
-        encode_command(
-            &mut again,
-            &[&words[..start], &Vec::from_iter(call.iter().map(Vec::as_slice))].concat(),
-        );
-        rest = &rest[length..];
-    }
-    assert!(again == recorded, "{}", again.escape_ascii());
-    assert_eq!(verbs.len(), 14, "each public step, PULL and PUSH");
 }

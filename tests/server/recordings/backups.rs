@@ -11,7 +11,7 @@ const ARGUMENTS: &str = "backup-dir=backups";
 /// The last byte of the header has this value if a file of entries was merged from several files.
 const MERGED: u8 = 2;
 
-pub fn record(module: PathBuf, to: &Path) {
+pub fn record(module: Option<PathBuf>, to: &Path) {
     record_whole(module.clone(), &to.join("backups"));
     while !record_cut(module.clone(), &to.join("cut-backups")) {}
 }
@@ -55,9 +55,9 @@ pub fn write_and_wait_saved(nodes: &Nodes, key: &str) {
 
 /// Records at least three backups, a merged file of entries, and the files that a node leaves when it is shut down and
 /// when it is killed.
-fn record_whole(module: PathBuf, to: &Path) {
+fn record_whole(module: Option<PathBuf>, to: &Path) {
     let arguments = format!("{ARGUMENTS} share-config=yes");
-    let (mut nodes, directory) = found(Some(module), &arguments);
+    let (mut nodes, directory) = found(module, &arguments);
     merge(&mut nodes, &directory);
     for (round, stop) in [Nodes::shut_down, Nodes::kill].into_iter().enumerate() {
         nodes.start(1, &arguments);
@@ -90,8 +90,8 @@ fn merge(nodes: &mut Nodes, directory: &Path) {
 /// Cuts the summary off the newest file of entries, and records the `end-` note in which the node confirms that the
 /// file has lost no entry. Returns `false` if the idle cluster has logged the time meanwhile, because that entry starts
 /// a newer file, which makes the note unnecessary.
-fn record_cut(module: PathBuf, to: &Path) -> bool {
-    let (mut nodes, directory) = found(Some(module), ARGUMENTS);
+fn record_cut(module: Option<PathBuf>, to: &Path) -> bool {
+    let (mut nodes, directory) = found(module, ARGUMENTS);
     write_and_wait_saved(&nodes, "last");
     let newest = || named(&directory, "log-").pop().unwrap();
     let cut = newest();

@@ -1,13 +1,11 @@
-//! Records the directories of the deployment that `since_0_5.rs` has formed, and tests that the current module can use
+//! Records the directories of a deployment that `RAFT.GROUP FORM` has made, and tests that the current module can use
 //! them.
 
-use super::conversations::{JOINER, Story};
-use super::frames::{METADATA_SINCE_0_5, wait_reported};
 use super::nodes::{GATEWAY, Nodes, SOURCE, TARGET, copy, files};
-use super::stored::{CLUSTER_ID, SLOT, tap_whole_log, undo};
-use super::tap::address;
+use super::proxy::address;
+use super::stored::{CLUSTER_ID, SLOT, answers, tap_whole_log, undo};
 use super::{RELEASES, Release, recordings};
-use cluster::{seconds, serial};
+use cluster::{Connection, encode, seconds, serial};
 use redisraft_backup::{Catalog, Moment};
 use redisraft_model::records::notifications::Classes;
 use redisraft_model::records::receipts::Logged;
@@ -16,17 +14,102 @@ use redisraft_model::tap::Heard;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Continues the story with a flush, a restore that undoes the flush, a last restore point, and a write after that
-/// point. Then records the directories.
-pub fn record(story: &mut Story, to: &Path) {
-    let (nodes, to) = (&mut story.nodes, to.join("formed"));
-    let status = nodes.directory(SOURCE).join("backups/copy.status");
-    fs::write(&status, "1700000000 4000000000").unwrap();
-    wait_reported(nodes, &METADATA_SINCE_0_5);
-    fs::remove_file(status).unwrap();
+const ARGUMENTS: &str = "share-config=yes follower-proxy=yes";
+/// A second member of group `a`, which is removed before the directories are recorded.
+const FOLLOWER: u8 = 4;
+
+pub fn record(module: Option<PathBuf>, to: &Path) {
+    let mut nodes = Nodes::leader_with_gateway(module, ARGUMENTS);
+    forward_batches(&nodes);
+    log_notifications(&nodes);
+    nodes.join(FOLLOWER, SOURCE, &format!("{ARGUMENTS} election-timeout=20000"));
+    restore_with_keep_later(&nodes);
+    form(&mut nodes);
+    restore_without_moved_slot(&nodes);
+    for node in [SOURCE, TARGET] {
+        fs::create_dir(nodes.directory(node).join("backups")).unwrap();
+        nodes.order(node, "CONFIG SET raft.backup-dir backups");
+    }
+    nodes.until(SOURCE, "RAFT.BACKUP ALL", "OK ");
+    finish(&mut nodes, &to.join("formed"));
+}
+
+fn log_in_at_gateway(nodes: &Nodes) -> Connection {
+    let mut client = nodes.server(GATEWAY).connect();
+    assert!(client.run("AUTH peer secret").is_ok());
+    client
+}
+
+/// Sends these commands in one write, and returns their replies.
+fn pipeline<const COUNT: usize>(client: &mut Connection, lines: [&str; COUNT]) -> [String; COUNT] {
+    client.send_raw(&lines.map(|line| encode(&Vec::from_iter(line.split(' ')))).concat()).unwrap();
+    lines.map(|_| client.receive().unwrap().text())
+}
+
+/// Logs the receipts of shared batches: of writes, of a flush, and of a batch that the leader cuts short after a long
+/// reply.
+fn forward_batches(nodes: &Nodes) {
+    let mut client = log_in_at_gateway(nodes);
+    assert_eq!(pipeline(&mut client, ["INCRBY shared 5", "INCRBY shared 2"]), ["5", "7"]);
+    assert!(client.run("FLUSHALL").is_ok());
+    nodes.order(SOURCE, "SETRANGE long 100000 v");
+    assert_eq!(pipeline(&mut client, ["GET long", "DEL long"])[1], "1");
+}
+
+/// The leader logs keyspace notifications while a gateway has a subscriber for them.
+fn log_notifications(nodes: &Nodes) {
+    let (mut subscriber, mut client) = (log_in_at_gateway(nodes), log_in_at_gateway(nodes));
+    assert!(client.run("CONFIG SET notify-keyspace-events $E").is_ok());
+    subscriber.run("SUBSCRIBE __keyevent@0__:set");
+    subscriber.run("PING");
+    nodes.order(SOURCE, "SET announced v");
+    assert_eq!(subscriber.receive().unwrap().text(), "message __keyevent@0__:set announced");
+    nodes.order(SOURCE, "ACL SETUSER newcomer on >newcomer ~* +get");
+    // Use `ASYNC`, because Redis 8 answers a plain flush in a later turn of its event loop, which adds a receipt.
+    assert!(client.run("FLUSHALL ASYNC").is_ok());
+}
+
+/// Runs a write at the leader. Returns a log index that includes this write, and no later write.
+fn write_up_to(nodes: &Nodes, line: &str) -> i64 {
+    nodes.order(SOURCE, line);
+    nodes.order(SOURCE, "RAFT.CHANGES").array()[0].integer() - 1
+}
+
+/// The follower undoes a `SWAPDB` with `KEEP-LATER`. The swapped key is written again between the plan of the restore
+/// and its confirmation.
+fn restore_with_keep_later(nodes: &Nodes) {
+    let [before, after] = ["SET kept before", "SWAPDB 0 2"].map(|line| write_up_to(nodes, line));
+    let confirmation = nodes.plan_restore(FOLLOWER, &format!("ENTRY {before} UNTIL {after} KEEP-LATER"));
+    nodes.order(SOURCE, "SET kept later");
+    nodes.order(FOLLOWER, &confirmation);
+}
+
+/// The cluster becomes group `a`. A new node becomes group `b`, with the one slot that moves later.
+fn form(nodes: &mut Nodes) {
+    nodes.start(TARGET, ARGUMENTS);
+    nodes.order(TARGET, &format!("RAFT.CLUSTER INIT {}", "b".repeat(32)));
+    nodes.calm(TARGET);
+    nodes.order(TARGET, "CONFIG SET notify-keyspace-events $E");
+    let a = format!("a={} 0-{} {}-16383", address(SOURCE), SLOT - 1, SLOT + 1);
+    nodes.until(TARGET, &format!("RAFT.GROUP FORM {a} b={} {SLOT}-{SLOT}", address(TARGET)), "b: 1 slots");
+}
+
+/// The follower restores to a moment at which its group did not yet own `SLOT`.
+fn restore_without_moved_slot(nodes: &Nodes) {
+    let before = write_up_to(nodes, "SET restored before");
+    nodes.order(SOURCE, "SET restored after");
+    nodes.order(TARGET, "SET {m}moved v");
+    nodes.order(TARGET, &format!("RAFT.SLOTS MOVE {SLOT}-{SLOT} TO a"));
+    [SOURCE, TARGET].into_iter().for_each(|node| drop(nodes.until(node, "RAFT.SLOTS MOVES", " done")));
+    nodes.order(FOLLOWER, &nodes.plan_restore(FOLLOWER, &format!("ENTRY {before} MATCH *ored")));
+}
+
+/// Logs a flush, a restore that undoes the flush, a last restore point, and a write after that point. Then records the
+/// directories.
+fn finish(nodes: &mut Nodes, to: &Path) {
     nodes.kill(GATEWAY);
-    nodes.until(SOURCE, &format!("RAFT.NODE REMOVE {JOINER}"), "OK");
-    nodes.kill(JOINER);
+    nodes.until(SOURCE, &format!("RAFT.NODE REMOVE {FOLLOWER}"), "OK");
+    nodes.kill(FOLLOWER);
     // Shorten the election timeout, because a node that starts from this snapshot may wait for that long.
     nodes.order(SOURCE, "CONFIG SET raft.election-timeout 1000");
     nodes.until(SOURCE, "RAFT.DEBUG COMPACT", "OK");
@@ -59,7 +142,7 @@ fn assert_control_records(nodes: &Nodes, log: &str) {
     // The extra arguments ask for the keyspace events of the class `$`.
     let (heard, logged) = tap_whole_log(nodes, log, "1 0 9 0");
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
-        Logged::Receipt(it) => String::from_utf8_lossy(&it.output),
+        Logged::Receipt(it) => answers(&it.output),
         other => panic!("{other:?}"),
     });
     // The receipts are joined, because a batch has a receipt for each turn of the event loop in which the leader has

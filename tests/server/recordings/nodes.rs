@@ -1,9 +1,8 @@
-//! Servers behind a [`Tap`], each in a fresh or a recorded directory. A node's number is its default id, and the last
+//! Servers behind a [`Proxy`], each in a fresh or a recorded directory. A node's number is its default id, and the last
 //! byte of its IP address.
 
-use super::Release;
+use super::proxy::{Proxy, address, peer_address};
 use super::stored::CLUSTER_ID;
-use super::tap::{Service, Tap, address, peer_address};
 use cluster::{Client, PATIENCE, Server, Setup, Value, holds_within, peer_port, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -16,7 +15,7 @@ use tempfile::TempDir;
 pub const SOURCE: u8 = 1;
 pub const WITNESS: u8 = 2;
 pub const TARGET: u8 = 3;
-/// The gateway runs only in the parts of a story that need a gateway.
+/// The gateway runs only during the steps that need a gateway.
 pub const GATEWAY: u8 = 7;
 /// The directory that holds each node's log in a recording.
 pub const LOGS: [(u8, &str); 3] = [(SOURCE, "raftlog"), (WITNESS, "witness"), (TARGET, "target")];
@@ -27,14 +26,14 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 /// no step fails on a busy machine.
 const ARGUMENTS: &str = "log-filename=raftlog log-segment-size=1mb election-timeout=1000 transfer-timeout=20000 \
     disk-stall-limit=0 move-pause=60000 cluster-name=recorded cluster-user=peer cluster-password=secret";
+const SERVER_ARGUMENTS: &str = "--user peer on >secret ~* &* +@all";
 
 pub struct Nodes {
     servers: BTreeMap<u8, Server>,
-    pub tap: Tap,
+    pub proxy: Proxy,
     home: TempDir,
     /// The path of a released module, or `None` for the current module.
     module: Option<PathBuf>,
-    pub server_arguments: String,
 }
 
 pub fn files(directory: &Path) -> Vec<PathBuf> {
@@ -61,15 +60,13 @@ pub fn copy(from: &Path, to: &Path, adjust: fn(&mut Vec<u8>)) {
 
 impl Nodes {
     pub fn new(module: Option<PathBuf>) -> Nodes {
-        let server_arguments = "--user peer on >secret ~* &* +@all".into();
         let home = tempfile::tempdir().unwrap();
-        Nodes { servers: BTreeMap::new(), tap: Tap::open(), home, module, server_arguments }
+        Nodes { servers: BTreeMap::new(), proxy: Proxy::open(), home, module }
     }
 
-    /// Starts a new cluster of one node, whose proxy allows `service`, and a gateway for it.
-    pub fn leader_with_gateway(module: Option<PathBuf>, service: Service, arguments: &str) -> Nodes {
+    /// Starts a new cluster of one node, and a gateway for it.
+    pub fn leader_with_gateway(module: Option<PathBuf>, arguments: &str) -> Nodes {
         let mut nodes = Nodes::new(module);
-        nodes.tap.allow(service);
         nodes.start(SOURCE, arguments);
         nodes.order(SOURCE, &format!("RAFT.CLUSTER INIT {CLUSTER_ID}"));
         nodes.calm(SOURCE);
@@ -77,12 +74,9 @@ impl Nodes {
         nodes
     }
 
-    /// Starts group `a` from a recording. Also puts the log of [`TARGET`] in place, but does not start that node.
-    pub fn recorded(module: Option<PathBuf>, recording: &Path, release: Release) -> Nodes {
-        let mut nodes = Nodes::new(module);
-        if release < Release::V0_4 {
-            nodes.tap.refuse_receipts();
-        }
+    /// Starts group `a` from a recording, with the current module. Also puts the log of [`TARGET`] in place, but does not start that node.
+    pub fn recorded(recording: &Path) -> Nodes {
+        let mut nodes = Nodes::new(None);
         for (node, name) in LOGS {
             nodes.place_log(node, &recording.join(name));
         }
@@ -122,8 +116,7 @@ impl Nodes {
     pub fn start(&mut self, node: u8, arguments: &str) {
         self.kill(node);
         fs::create_dir_all(self.directory(node)).unwrap();
-        let setup =
-            Setup::with_module().directory(&self.directory(node)).server_arguments(&self.server_arguments);
+        let setup = Setup::with_module().directory(&self.directory(node)).server_arguments(SERVER_ARGUMENTS);
         let (port, addr, peer_addr) = (setup.port, address(node), peer_address(node));
         let listen = peer_port(port);
         let all = format!(
@@ -133,8 +126,8 @@ impl Nodes {
             all.split_whitespace().map(|it| (it.split('=').next(), it.into())).collect();
         let setup =
             Setup { module: Some(by_name.into_values().collect()), library: self.module.clone(), ..setup };
-        self.tap.route(addr, port);
-        self.tap.route(peer_addr, listen);
+        self.proxy.route(addr, port);
+        self.proxy.route(peer_addr, listen);
         self.servers.insert(node, Server::start(setup));
     }
 
@@ -177,8 +170,8 @@ impl Nodes {
 
     /// Stops proxying to a node, because another test may get the ports of a server that has exited.
     fn unroute(&self, node: u8) {
-        self.tap.unroute(address(node));
-        self.tap.unroute(peer_address(node));
+        self.proxy.unroute(address(node));
+        self.proxy.unroute(peer_address(node));
     }
 
     pub fn server(&self, node: u8) -> &Server {

@@ -2,11 +2,12 @@
 //! use them.
 
 use super::nodes::{GATEWAY, LOGS, Nodes, SOURCE, TARGET, WITNESS, copy, files};
-use super::tap::address;
+use super::proxy::address;
 use super::{RELEASES, Release, recordings};
 use cluster::{PATIENCE, Value, parse_info, seconds, serial, wait_for};
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::tap::{Heard, TapResponse};
+use redisraft_resp::{Reply, parse_long_reply};
 use std::path::{Path, PathBuf};
 
 pub const CLUSTER_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -30,14 +31,14 @@ const MOVING: [(&str, &str, &str); 3] = [
     ("RAFT.ONCE m# 1 INCRBY {m}count:# 5", "RAFT.ONCE m# 1 INCRBY {m}count:# 5", "5"),
 ];
 const PARTS: [&str; 2] = ["snapshot", "log"];
-/// The log marks evictions and expiries by these spellings of `DEL` and `UNLINK`. The story also uses each spelling as
+/// The log marks evictions and expiries by these spellings of `DEL` and `UNLINK`. The recorder also uses each spelling as
 /// the name of the deleted key.
 const EVICTIONS: [&str; 2] = ["DeL", "UnLINK"];
 const EXPIRIES: [&str; 2] = ["dEL", "uNLINK"];
 
 /// Runs the deployment until the target has copied the keys and the source has fenced the slot. Then records the logs.
-pub fn record(module: PathBuf, to: &Path) {
-    let mut nodes = Nodes::new(Some(module));
+pub fn record(module: Option<PathBuf>, to: &Path) {
+    let mut nodes = Nodes::new(module);
     for (node, id) in [(SOURCE, CLUSTER_ID), (TARGET, &"b".repeat(32))] {
         nodes.start(node, "share-config=yes");
         nodes.order(node, &format!("RAFT.CLUSTER INIT {id}"));
@@ -73,11 +74,11 @@ pub fn record(module: PathBuf, to: &Path) {
     nodes.order(SOURCE, &nodes.plan_restore(SOURCE, &format!("ENTRY {before} MATCH restored")));
     copy(&nodes.undo(SOURCE), &to.join("undo"), |_| {});
 
-    nodes.tap.hold(" FENCE ");
+    nodes.proxy.hold(" FENCE ");
     nodes.order(SOURCE, &format!("RAFT.SLOTS MOVE {SLOT}-{SLOT} TO b"));
-    nodes.tap.wait_held();
-    nodes.tap.hold("RAFT.CHANGES");
-    nodes.tap.wait_held();
+    nodes.proxy.wait_held();
+    nodes.proxy.hold("RAFT.CHANGES");
+    nodes.proxy.wait_held();
     nodes.order(SOURCE, "CONFIG SET raft.transfer-timeout 100");
     for (node, name) in LOGS.into_iter().rev() {
         nodes.shut_down(node);
@@ -108,7 +109,7 @@ fn expire(nodes: &Nodes) {
 /// first that the connection is closed, and then the reply.
 fn forward(nodes: &mut Nodes) {
     nodes.start_gateway(SOURCE);
-    nodes.tap.cut_at("INCRBY forwarded");
+    nodes.proxy.cut_at("INCRBY forwarded");
     assert_eq!(nodes.order(GATEWAY, "INCRBY forwarded 5").integer(), 5);
     nodes.kill(GATEWAY);
 }
@@ -136,6 +137,17 @@ pub fn tap_whole_log(nodes: &Nodes, log: &str, further: &str) -> (Vec<Heard>, Ve
     (heard, logged)
 }
 
+/// The answers in a receipt's output. The recordings up to 0.6.0 have bare answers, none of which is a bulk string.
+/// Later recordings have each answer inside a bulk string.
+pub fn answers(mut output: &[u8]) -> String {
+    let mut answers = Vec::new();
+    while let Ok(Some((Reply::Bulk(answer), length))) = parse_long_reply(output) {
+        answers.extend_from_slice(&answer);
+        output = &output[length..];
+    }
+    String::from_utf8_lossy(&[&answers, output].concat()).into_owned()
+}
+
 /// Checks that `RAFT.TAP` reports the receipts, evictions and expiries in the recorded log, and that `RAFT.CHANGES`
 /// shows neither the control records nor the mixed-case spellings that encode them.
 fn assert_control_records(nodes: &Nodes, recording: &Path) {
@@ -143,10 +155,10 @@ fn assert_control_records(nodes: &Nodes, recording: &Path) {
     let log = String::from_utf8_lossy(&log);
     let (heard, logged) = tap_whole_log(nodes, &log, "");
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
-        Logged::Receipt(it) => (it.is_last, it.begun, it.offset, &it.output[..]),
+        Logged::Receipt(it) => (it.is_last, it.begun, it.offset, answers(&it.output)),
         other => panic!("{other:?}"),
     });
-    assert_eq!(Vec::from_iter(receipts), [(true, 0, 0, &b""[..]), (false, 1, 0, b":5\r\n")]);
+    assert_eq!(Vec::from_iter(receipts), [(true, 0, 0, String::new()), (false, 1, 0, ":5\r\n".into())]);
     let deletions = heard.iter().map(|it| match it {
         Heard::ImplicitDeletion { database: 0, deletion, key } => (deletion.event(), &key[..]),
         other => panic!("{other:?}"),
@@ -189,7 +201,7 @@ pub fn undo(recording: &Path) -> String {
 fn recorded_groups_have_their_data_and_finish_their_move() {
     let _serial = serial(seconds(120) * RELEASES.len() as u32);
     for (recording, release) in recordings() {
-        let mut nodes = Nodes::recorded(None, &recording, release);
+        let mut nodes = Nodes::recorded(&recording);
         assert_reads(&nodes, SOURCE, &STAYING);
         assert_eq!(nodes.order(SOURCE, "FCALL price 0").integer(), 7);
         assert_eq!(nodes.order(SOURCE, "GET restored").text(), "before");
@@ -217,13 +229,13 @@ fn recorded_groups_have_their_data_and_finish_their_move() {
 #[test]
 fn recorded_move_is_cancelled_and_recorded_restore_is_undone() {
     let _serial = serial(seconds(120) * RELEASES.len() as u32);
-    for (recording, release) in recordings() {
-        let mut nodes = Nodes::recorded(None, &recording, release);
-        nodes.tap.hold(" SCAN ");
+    for (recording, _) in recordings() {
+        let mut nodes = Nodes::recorded(&recording);
+        nodes.proxy.hold(" SCAN ");
         nodes.start(TARGET, "");
         let moves = nodes.order(SOURCE, "RAFT.SLOTS MOVES").text();
         nodes.order(TARGET, &format!("RAFT.SLOTS CANCEL {}", moves.split(' ').nth(1).unwrap()));
-        nodes.tap.release();
+        nodes.proxy.release();
         assert_reads(&nodes, SOURCE, &MOVING);
 
         // Once the undo files are deleted, the node finds the restore by its receipt in the log.
