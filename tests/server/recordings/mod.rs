@@ -4,6 +4,7 @@
 //! The README beside the recordings lists their files.
 
 mod backups;
+mod first_releases;
 mod formed;
 mod nodes;
 mod proxy;

@@ -58,6 +58,11 @@ pub fn copy(from: &Path, to: &Path, adjust: fn(&mut Vec<u8>)) {
     }
 }
 
+/// Copies a recorded log, and gives its segments their full size.
+pub fn place_log(recorded: &Path, to: &Path) {
+    copy(recorded, to, |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
+}
+
 impl Nodes {
     pub fn new(module: Option<PathBuf>) -> Nodes {
         let home = tempfile::tempdir().unwrap();
@@ -105,7 +110,7 @@ impl Nodes {
 
     /// Gives a node a recorded log for its next start.
     pub fn place_log(&self, node: u8, recorded: &Path) {
-        copy(recorded, &self.log(node), |bytes| bytes.resize(SEGMENT_BYTES as usize, 0));
+        place_log(recorded, &self.log(node));
     }
 
     /// The directory in which a node keeps the files that undo its last restore.
