@@ -6,7 +6,7 @@
 # Each server takes about two minutes; QUICK=1 measures one round instead of three. TMPDIR chooses the disk, and
 # BESIDE="before=FILE .." names other module files for the same run. The output is Markdown.
 set -euo pipefail
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
 names=("$@")
 if [ "$#" -eq 0 ] && [ -z "${REDIS_SERVER:-}" ]; then names=(installed redis-8.0); fi

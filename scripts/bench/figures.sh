@@ -7,14 +7,14 @@
 #                                       redis-cluster vanish import log
 # `large` needs 19 GB of memory and 33 GB of disk, and `witness` 4 and 15 GB.
 # REDISRAFT_SO names a module that is built already, such as that of the release's tarball.
-# BESIDE="0.3.0=FILE" adds that module to `forwarding` and `gateways`; FILE is a release build of that module.
+# BESIDE="0.6.0=FILE" adds that module to `forwarding` and `gateways`; FILE is a release build of that module.
 # LARGE_LOG=target/release-checks/large.log takes the figures for 8 GB from that run, which must be of this code.
 set -euo pipefail
 shopt -s inherit_errexit
 # The module is a release build. The tests that measure it have the build of scripts/test.sh, which saves a long build.
 FOR_TESTS=1
 export TEST_PROFILE="${TEST_PROFILE:-checks}"
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 . scripts/bench/conditions.sh
 
 all=(distance zones durable forwarding gateways large witness groups points redis-cluster vanish import log)

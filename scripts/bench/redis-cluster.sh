@@ -6,7 +6,7 @@
 set -euo pipefail
 FOR_TESTS=1
 export TEST_PROFILE="${TEST_PROFILE:-checks}"
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 . scripts/lib/languages.sh
 find_languages python node
 

@@ -3,7 +3,7 @@
 # ten minutes, and 4 GB of memory and of disk; the machine should have nothing else to do. SIZE_MB=64 ENTRIES=50000 is a
 # quick look; OUTPUT names another file for the figures, TMPDIR another disk.
 set -euo pipefail
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
 output="${OUTPUT:-target/snapshot-speed.md}"
 cargo build --release --quiet --workspace --lib --bin bench --example snapshot_speed

@@ -2,7 +2,7 @@
 # Makes crates/model/src/effects/keys.txt anew: where the keys of commands stand, by the COMMAND of the installed server and of
 # all others that scripts/servers.sh fetches.
 set -euo pipefail
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
 scripts/servers.sh
 table=crates/model/src/effects/keys.txt

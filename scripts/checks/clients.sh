@@ -6,7 +6,7 @@
 # It fails if a client exceeds its bounds in docs/client-faults.md. The last line has the counts.
 # REDISRAFT_SO names a module that is built already, REDIS_SERVER another server.
 set -euo pipefail
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 . scripts/lib/languages.sh
 
 export PYTHONDONTWRITEBYTECODE=1

@@ -2,13 +2,13 @@
 # Fuzzes the parsers: scripts/checks/fuzz.sh [--seconds N] [target ..]; all targets, 60 s each, if none
 # is named. What is new goes to target/fuzz/corpus, what fails to target/fuzz/artifacts; `fuzz.sh target file` runs a file.
 # A search runs as many targets at once as there are cores, or JOBS, and keeps their output in target/fuzz/logs.
-# scripts/checks/fuzz.sh --replay: runs each input of fuzz/corpus/ and fuzz/found.tar.gz once and searches for no others; --smoke is
-# its old name. scripts/checks/fuzz.sh --keep: adds what a search has found and reaches new code to fuzz/found.tar.gz.
+# scripts/checks/fuzz.sh --replay: runs each input of fuzz/corpus/ and fuzz/found.tar.gz once and searches for no others.
+# scripts/checks/fuzz.sh --keep: adds what a search has found and reaches new code to fuzz/found.tar.gz.
 # scripts/checks/fuzz.sh --lint: lints the package fuzz/ and runs nothing. The lints of the workspace cover all but its entry points.
 # Works with stable Rust; with nightly, `cargo fuzz run <target>` does the same with the address sanitizer.
 set -euo pipefail
 FOR_TESTS=1
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
 seconds=60
 replay=
@@ -19,7 +19,7 @@ files=()
 while [ $# -gt 0 ]; do
     case "$1" in
         --seconds) seconds="$2"; shift ;;
-        --replay | --smoke) replay=1 ;;
+        --replay) replay=1 ;;
         --keep) keep=1 ;;
         --lint) lint=1 ;;
         *) if [ -f "fuzz/fuzz_targets/$1.rs" ]; then targets+=("$1")

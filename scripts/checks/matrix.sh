@@ -7,7 +7,7 @@
 set -euo pipefail
 FOR_TESTS=1
 export TEST_PROFILE="${TEST_PROFILE:-checks}"
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 make_room_for_tests
 
 names=("$@")
@@ -23,7 +23,6 @@ scripts/checks/upgrade.sh --build
 listed="$(cargo_test --test server -- --list)"
 
 tests="${TESTS:-$(sed -n 's/::.*: test$//p' <<<"$listed" | sort -u)}"
-tests="${tests//server_/}" # as these files were once named
 selection=()
 for test in $tests; do
     mapfile -t found < <(sed -n "s/^\($test::.*\): test$/\1/p" <<<"$listed")

@@ -3,7 +3,7 @@
 # COMMIT, one at a time, and lists those that the tests of their crate miss. The PATHs narrow the change down, and
 # the OPTIONs go to cargo-mutants. The list is in target/mutate/mutants.out/missed.txt, beside the diff of each defect.
 set -euo pipefail
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 
 base="${1:?name the commit before the change, as in: scripts/checks/mutate.sh origin/main}" paths=()
 shift

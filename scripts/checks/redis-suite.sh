@@ -8,7 +8,7 @@
 # tests/suite/skipped.txt lists the tests that are not run, with the reasons, and skipped-gateway.txt those for a gateway.
 set -euo pipefail
 FOR_TESTS=1
-. "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../lib/prepare.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 export LC_ALL=C
 
 server="${REDIS_SERVER:-redis-server}"

@@ -1,1 +1,0 @@
-bench/redis-cluster.sh

@@ -1,1 +1,0 @@
-checks/redis-suite.sh
