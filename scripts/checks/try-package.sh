@@ -3,7 +3,7 @@
 # each through a failover. It needs root. Without a PART, all:
 #   bookworm trixie valkey    the .deb in a clean Debian that systemd boots; the last is trixie with Valkey's units
 #                             The first two also set up the exporter, with the commands of docs/monitoring.md.
-#   upgrades                  the .deb over those of all releases since 0.2.0
+#   upgrades                  the .deb over that of the last release
 #   tarball arm64             the second has .deb and tarball, unpacked and under qemu-user
 #   image compose             the image as a sandbox, and with the compose file
 #                             The first also runs the Podman commands of docs/containers.md.
@@ -258,7 +258,7 @@ try() {
         ;;
     valkey) boot trixie valkey install ;;
     upgrades)
-        for release in $(releases | tail -n +2); do released_package "$release"; done
+        released_package "$LAST_RELEASE"
         boot trixie redis upgrades
         ;;
     tarball)

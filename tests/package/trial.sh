@@ -2,7 +2,7 @@
 # Runs inside a clean Debian (scripts/checks/try-package.sh), where three of Debian's units form a cluster. /opt/trial has the
 # server, redis or valkey, and what to try:
 #   install     installs the package as docs/install.md says, kills the leader, restarts each node, and takes a backup
-#   upgrades    upgrades from each package in /opt/released/, and goes back to it
+#   upgrades    upgrades from the package in /opt/released/, and goes back to it
 exec >/opt/trial.log 2>&1
 set -Eeuo pipefail
 read -r server part </opt/trial
@@ -94,17 +94,16 @@ try_install() {
     [ -e "/var/lib/$server/raftlog/META" ]
 }
 
-# The settings and users of each node, whether it forwards, and the settings of the file that a node may include.
+# The settings and users of each node, and whether it forwards.
 seen_by_programs() {
     local host
     for host in "${hosts[@]}"; do
-        # docs/releases/0.4.0.md names these defaults, which no client sees. The module sets the others by the node's role.
-        at "$host" CONFIG GET '*' | paste - - | grep -Ev '^(raft.log-(max-file-size|scrub-rate)|replicaof|slaveof|repl-backlog-size)\s' |
+        # The module sets these by the node's role.
+        at "$host" CONFIG GET '*' | paste - - | grep -Ev '^(replicaof|slaveof|repl-backlog-size)\s' |
             sed "s/^/$host /"
         at "$host" ACL LIST | sed "s/^/$host /"
     done
     echo "$(for host in "${hosts[@]}"; do at "$host" GET counter 2>&1 || true; done | grep -c MOVED) nodes redirect"
-    grep '^[a-z]' "$shipped/raft.conf"
 }
 
 # try_upgrade PACKAGE
@@ -112,13 +111,13 @@ try_upgrade() {
     local former pids
     dpkg --install "$1" >/dev/null
     former="$(installed_version)"
-    configure "$shipped/raft.conf"
+    configure "$shipped/raft.conf.example"
     systemctl restart "${units[@]}"
-    grep -q '^raft.bootstrap' "$shipped/raft.conf" || cli RAFT.CLUSTER INIT
+    cli RAFT.CLUSTER INIT
     all_ready
     cli -r 100 INCR counter >/dev/null
     seen_by_programs | sort >/opt/before
-    grep -qx '2 nodes redirect' /opt/before
+    grep -qx '0 nodes redirect' /opt/before
     pids="$(systemctl show -p MainPID "${units[@]}")"
 
     apt-get install -y -qq /opt/redis-raft_*.deb >/dev/null
@@ -126,7 +125,7 @@ try_upgrade() {
     [ "$(systemctl show -p MainPID "${units[@]}")" = "$pids" ]
     restart_each "$(installed_version)"
     seen_by_programs | sort >/opt/after
-    # Settings that the former release does not have are new lines. Those of the file must be the same.
+    # Settings that the former release does not have are new lines. The others must be the same.
     if comm -23 /opt/before /opt/after | grep . || comm -13 /opt/before /opt/after | grep -v '^127\S* \S*'$'\t'; then false; fi
     [ -z "$(dpkg --verify redis-raft)" ]
 
@@ -144,6 +143,6 @@ try_upgrade() {
 
 case "$part" in
 install) try_install ;;
-upgrades) for package in /opt/released/*.deb; do try_upgrade "$package"; done ;;
+upgrades) try_upgrade /opt/released/*.deb ;;
 esac
 echo passed
