@@ -37,13 +37,7 @@ peer_password() {
 
 # ask POD COMMAND..
 ask() {
-    local password call=(timeout 5 redis-cli -e "${tls[@]}" --user "$PEER_USER" -h "$1.$DOMAIN")
-    password=$(peer_password)
-    # Until its leader is upgraded, a cluster of chart 0.3 knows the password only with its mark or CR.
-    if [ -e /etc/raft-auth/password ] && [ "$password" != "$(</etc/raft-auth/password)" ]; then
-        [[ $(REDISCLI_AUTH=$password "${call[@]}" PING 2>&1) != *WRONGPASS* ]] || password=$(</etc/raft-auth/password)
-    fi
-    REDISCLI_AUTH=$password "${call[@]}" "${@:2}"
+    REDISCLI_AUTH=$(peer_password) timeout 5 redis-cli -e "${tls[@]}" --user "$PEER_USER" -h "$1.$DOMAIN" "${@:2}"
 }
 
 # read_info POD: fills `info` with INFO raft of this pod or another one, without the prefix raft_.

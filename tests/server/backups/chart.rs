@@ -133,18 +133,6 @@ fn pod_with_the_newest_whole_backups_restores_and_founds() {
 }
 
 #[test]
-fn restore_works_with_a_raftlog_tool_that_lacks_the_rdb_option() {
-    let release = Release::new();
-    let older =
-        "#!/bin/bash\n[[ $* != *--help* && $* != *--rdb* ]] && PATH=${PATH#*:} exec raftlog-tool \"$@\"";
-    release.put("bin/raftlog-tool", older);
-    fs::set_permissions(release.path("bin/raftlog-tool"), fs::Permissions::from_mode(0o755)).unwrap();
-    release.give_backups(1, "none");
-    let (outputs, restored) = release.prepare("");
-    assert_eq!(restored, [1], "{outputs:?}");
-}
-
-#[test]
 fn no_pod_restores_a_part_until_a_time_is_named() {
     let release = Release::new();
     release.give_backups(0, LAST_FILE);
