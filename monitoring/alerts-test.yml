@@ -235,23 +235,12 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="RaftNoMargin"}', value: 1}
-  - name: a leader of release 0.2 tells no margin, and its followers do
-    interval: 1m
-    input_series:
-      - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x90}
-      - {series: 'redis_cluster_raft_num_voting_nodes{job="redis-raft", instance="a"}', values: 3x90}
-      - {series: 'redis_cluster_raft_may_fail{job="redis-raft", instance="b"}', values: 1x40 0x50}
-    promql_expr_test:
-      - *quiet
-      - <<: *firing
-        exp_samples:
-          - {labels: '{alertname="RaftNoMargin"}', value: 1}
-  - name: a node alone is meant so, and two voters are not, whatever their release
+  - name: a node alone is meant so, and two voters are not
     interval: 1m
     input_series:
       - {series: 'redis_cluster_raft_is_leader{job="redis-raft", instance="a"}', values: 1x90}
       - {series: 'redis_cluster_raft_num_voting_nodes{job="redis-raft", instance="a"}', values: 1x40 2x50}
-      - {series: 'redis_cluster_raft_may_fail{job="redis-raft", instance="a"}', values: 0x40 stale}
+      - {series: 'redis_cluster_raft_may_fail{job="redis-raft", instance="a"}', values: 0x90}
     promql_expr_test:
       - *quiet
       - <<: *firing

@@ -17,13 +17,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No node of the cluster answers. Start a majority of them.
-      # The leader's view counts, as that of a node behind a slow link is old. Nodes of release 0.2 tell only the
-      # number of voters.
+      # The leader's view counts, as that of a node behind a slow link is old.
       - alert: RaftNoMargin
         expr: >-
-          ((max by (job) (redis_cluster_raft_may_fail and redis_cluster_raft_is_leader == 1)
-          or max by (job) (redis_cluster_raft_may_fail)) == 0
-          or max by (job) (redis_cluster_raft_num_voting_nodes) == 2)
+          max by (job) (redis_cluster_raft_may_fail and redis_cluster_raft_is_leader == 1) == 0
           and max by (job) (redis_cluster_raft_num_voting_nodes and redis_cluster_raft_is_leader == 1) > 1
         for: 2m
         labels: {severity: warning}
