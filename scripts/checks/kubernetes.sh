@@ -54,14 +54,12 @@ if is_played life; then
 fi
 if is_played secrets; then image valkey-8.1 trixie packaging/Containerfile --build-arg SERVER=valkey; fi
 if is_played upgrades; then
-    # The image of a release is that of today with the release's module.
-    for version in 0.2.0 0.3.0 0.4.0; do
-        scripts/checks/upgrade.sh --build "$version"
-        for part in "" .json; do cp -al "$work/images/redis-8.0$part" "$work/images/$version$part"; done
-        install -s "target/released/$version/libredisraft.so" "$work/images/$version/usr/lib/redis/modules/"
-        mkdir "$work/$version"
-        git archive "$(commit_of "$version")" packaging monitoring | tar -x -C "$work/$version"
-    done
+    # The image of the last release is that of today with the release's module.
+    scripts/checks/upgrade.sh --build
+    for part in "" .json; do cp -al "$work/images/redis-8.0$part" "$work/images/former$part"; done
+    install -s "target/released/$LAST_RELEASE/libredisraft.so" "$work/images/former/usr/lib/redis/modules/"
+    mkdir "$work/former"
+    git archive "$(commit_of "$LAST_RELEASE")" packaging monitoring | tar -x -C "$work/former"
 fi
 rm -rf "$work/package" "$work/context"
 

@@ -145,31 +145,22 @@ fields() {
 }
 
 # An upgrade changes nothing that a running program sees. The scenario `upgrades` of scripts/checks/kubernetes.sh tries that.
-git archive "$(commit_of 0.3.0)" "$chart" monitoring | tar -x -C "$work"
+git archive "$(commit_of "$LAST_RELEASE")" "$chart" monitoring | tar -x -C "$work"
 cp -r --dereference "$work/$chart" "$work/released"
 for values in replicas=3 replicas=2,witness.enabled=true,tls.existingSecret=tls,group.name=a,metrics.enabled=true; do
     fields "$work/released" --set "$values" >"$work/before"
-    fields "$chart" --set "$values" | diff "$work/before" - || fail "with $values the chart differs from that of 0.3.0"
+    fields "$chart" --set "$values" | diff "$work/before" - || fail "with $values the chart differs from that of $LAST_RELEASE"
 done
 
-# differs_only RELEASE FILE PATTERN: from the manifest of that release. Helm passes a manifest on as it is.
-differs_only() {
-    mkdir -p "$work/plain/templates"
-    cp "$chart/Chart.yaml" "$work/plain/"
-    git show "$(commit_of "$1"):$2" >"$work/plain/templates/all.yaml"
+# The same holds for the manifests. Helm passes a manifest on as it is.
+mkdir -p "$work/plain/templates"
+cp "$chart/Chart.yaml" "$work/plain/"
+for manifest in packaging/kubernetes{,-witness}.yaml; do
+    git show "$(commit_of "$LAST_RELEASE"):$manifest" >"$work/plain/templates/all.yaml"
     fields "$work/plain" >"$work/before"
-    cp "$2" "$work/plain/templates/all.yaml"
-    fields "$work/plain" >"$work/after"
-    ! diff "$work/before" "$work/after" | grep '^[<>]' | grep -Ev "$3" || fail "$2 would change a cluster of $1"
-}
-
-# A cluster that shares its settings has that in its log, and goes on without the argument.
-shared='^< .* args --raft.share-config '
-differs_only 0.3.0 packaging/kubernetes.yaml "$shared"
-differs_only 0.3.0 packaging/kubernetes-witness.yaml "$shared"
-# These concern only how a node without a log joins, and what the container may do.
-differs_only 0.2.0 packaging/kubernetes.yaml \
-    '^< .* args --raft.bootstrap |^> .* (args --raft.(cluster-name|replace-lost-nodes)|securityContext) '
+    cp "$manifest" "$work/plain/templates/all.yaml"
+    fields "$work/plain" | diff "$work/before" - || fail "$manifest would change a cluster of $LAST_RELEASE"
+done
 
 output="$(REDIS_PASSWORD=secret "$tools/bin/docker-compose" --file examples/compose/compose.yaml config --images | sort -u)"
 [ "$output" = "redis-raft:$version" ] || fail "examples/compose/compose.yaml names $output, not the version $version"

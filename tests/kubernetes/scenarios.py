@@ -27,14 +27,14 @@ MANIFEST = Path("packaging/kubernetes.yaml")
 
 
 class Release:
-    """The release `redis`, in a namespace that enforces the Pod Security level `restricted`, unless told otherwise."""
+    """The release `redis`, in a namespace that enforces the Pod Security level `restricted`."""
 
-    def __init__(self, kubelet: Kubelet, namespace: str, level: str = "restricted") -> None:
+    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
         self.kubelet, self.namespace, self.work = kubelet, namespace, kubelet.plane.work
         self.values: dict[str, object] = {}
         self.writer: Writer
         self.kubectl("create", "namespace", namespace)
-        self.kubectl("label", "namespace", namespace, f"pod-security.kubernetes.io/enforce={level}")
+        self.kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
 
     def kubectl(self, *words: object, given: str = "") -> str:
         return run("kubectl", "--namespace", self.namespace, *words, given=given)
@@ -587,9 +587,8 @@ def manifest(release: Release) -> None:
 
 
 def seen_by_programs(release: Release, name: str, cli: list[str]) -> dict[tuple[str, str], str]:
-    """The users and the settings of each pod, but for those that docs/releases/0.4.0.md names and no client sees."""
-    unseen = {"raft.bootstrap", "raft.log-max-file-size", "raft.log-scrub-rate"}
-    unseen |= {"replicaof", "slaveof", "repl-backlog-size"}  # the module sets these by the node's role
+    """The users and the settings of each pod, but for the settings that the module chooses."""
+    unseen = {"replicaof", "slaveof", "repl-backlog-size"}  # the module sets these by the node's role
     unseen |= {"maxclients"}  # and this by the open files that the machine allows
     seen = {}
     for pod in (f"{name}-{number}" for number in range(3)):
@@ -601,49 +600,45 @@ def seen_by_programs(release: Release, name: str, cli: list[str]) -> dict[tuple[
 
 
 def upgrades(release: Release) -> None:
-    """From the manifests of 0.2.0 and 0.3.0, and from the charts of 0.3.0 and 0.4.0. Also goes back to 0.2.0."""
+    """From the manifest and the chart of the last release. Also goes back to its manifest."""
 
     def assert_unchanged(before: dict[tuple[str, str], str], after: dict[tuple[str, str], str]) -> None:
         changed = {key: (value, after.get(key)) for key, value in before.items() if after.get(key) != value}
         assert not changed, changed
 
-    for version in ("0.2.0", "0.3.0"):
-        # The pods of 0.2.0 do not pass a stricter level.
-        old = Release(release.kubelet, f"manifest-{version.replace('.', '-')}", "baseline")
-        with old.step(f"apply the manifest of {version}", may_fail=True):
-            old.secret("redis-raft", {"password": "secret"})
-            old.apply(old.work / version / MANIFEST, version)
-            found_by_hand(old, *["RAFT.CLUSTER INIT"] * (version == "0.3.0"))
-            if version == "0.3.0":
-                wait_for("shared settings", functools.partial(is_shared, old))
-                old.execute("redis-raft-2", "redis-cli", "-e", "ACL", "SETUSER", "by-hand")
-        before = seen_by_programs(old, "redis-raft", ["redis-cli"])
-        with old.step("apply that of today"):
-            old.apply(MANIFEST)
-            old.wait_for_rollout()
-        assert_unchanged(before, seen_by_programs(old, "redis-raft", ["redis-cli"]))
-        assert is_shared(old) == (version == "0.3.0")
-        if version == "0.2.0":
-            with old.step("go back"):
-                old.apply(old.work / version / MANIFEST, version)
-                old.wait_for_rollout()
-        old.writer.stop()
-        old.kubectl("delete", "-f", MANIFEST)
+    former = release.work / "former"
+    old = Release(release.kubelet, "former-manifest")
+    with old.step("apply the manifest of the last release", may_fail=True):
+        old.secret("redis-raft", {"password": "secret"})
+        old.apply(former / MANIFEST, "former")
+        found_by_hand(old, "CONFIG SET raft.share-config yes", "RAFT.CLUSTER INIT")
+        wait_for("shared settings", functools.partial(is_shared, old))
+        old.execute("redis-raft-2", "redis-cli", "-e", "ACL", "SETUSER", "by-hand")
+    before = seen_by_programs(old, "redis-raft", ["redis-cli"])
+    with old.step("apply that of today"):
+        old.apply(MANIFEST)
+        old.wait_for_rollout()
+    assert_unchanged(before, seen_by_programs(old, "redis-raft", ["redis-cli"]))
+    assert is_shared(old)
+    with old.step("go back"):
+        old.apply(former / MANIFEST, "former")
+        old.wait_for_rollout()
+    old.writer.stop()
+    old.kubectl("delete", "-f", MANIFEST)
 
-    for version in ("0.3.0", "0.4.0"):
-        old = Release(release.kubelet, f"chart-{version.replace('.', '-')}")
-        with old.step(f"install the chart of {version}", servers=0):
-            old.helm({}, "--wait", chart=old.work / version / CHART)
-            old.start_writer([old.password()])
-            old.settle(3)
-            old.cli("ACL", "SETUSER", "by-hand")
-        before = seen_by_programs(old, "redis", ["/raft/cli"])
-        with old.step("upgrade it"):
-            old.helm({"image.tag": "redis-8.0"}, "--wait")
-            old.settle(3)
-        assert_unchanged(before, seen_by_programs(old, "redis", ["/raft/cli"]))
-        old.writer.stop()
-        old.uninstall()
+    old = Release(release.kubelet, "former-chart")
+    with old.step("install the chart of the last release", servers=0):
+        old.helm({"image.tag": "former"}, "--wait", chart=former / CHART)
+        old.start_writer([old.password()])
+        old.settle(3)
+        old.cli("ACL", "SETUSER", "by-hand")
+    before = seen_by_programs(old, "redis", ["/raft/cli"])
+    with old.step("upgrade it"):
+        old.helm({"image.tag": "redis-8.0"}, "--wait")
+        old.settle(3)
+    assert_unchanged(before, seen_by_programs(old, "redis", ["/raft/cli"]))
+    old.writer.stop()
+    old.uninstall()
 
 
 def main() -> None:
