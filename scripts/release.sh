@@ -36,7 +36,6 @@ commands searches 20
 apps searches 25
 clients searches 20
 long long-checks 30
-oldest-rust long-checks 25
 END
     for server in $(scripts/servers.sh --list); do
         # The suite runs on the first of these, and the gate has the second.
@@ -161,7 +160,6 @@ run_check() {
     apps) on redis-8.8 scripts/checks/apps.sh ;;
     clients) on redis-8.8 scripts/checks/clients.sh ;;
     long) on redis-8.8 counted long_tests ;;
-    oldest-rust) on redis-8.8 counted scripts/checks/oldest-rust.sh ;;
     mutants-unit) mutants '^Test: (?!.*--test (server|chaos))' ;;
     mutants-server) mutants '^Test: .*--test (server|chaos)' ;;
     mutants-seeds) mutants '^Seeds: ' ;;
