@@ -2,11 +2,13 @@
 # Runs the checks of a release. docs/internals/release.md has the procedure.
 #   scripts/release.sh gate           the checks with fixed inputs, which the commit of every release must pass
 #   scripts/release.sh searches       the checks that draw new inputs
-#   scripts/release.sh long-checks    all other checks, which a minor release needs once
+#   scripts/release.sh long-checks    the further checks that a minor release needs once
+#   scripts/release.sh mutants        the checks of the tests themselves, which follow a minor release
 #   scripts/release.sh CHECK ..       these checks; a pattern such as 'matrix-*' names several
 #   scripts/release.sh --list         lists the checks with their budgets
 #   scripts/release.sh --status       prints the last result of each check; fails unless this commit has passed the gate
 # FIRST_SEED=N repeats a search from that seed. MINUTES=N gives seeds, chaos-* and fuzz so many minutes.
+# One check runs at a time on a machine, however many runs of this script there are.
 # The results and the output of each check are in target/release-checks/, beside target/release-artefacts/.
 set -euo pipefail
 FOR_TESTS=1
@@ -15,6 +17,8 @@ FOR_TESTS=1
 logs=target/release-checks
 results="$logs/results.md"
 artefacts=target/release-artefacts
+# Every check builds what it tests from this commit. These variables would give it files of another build.
+unset REDISRAFT_SO MIXED_SO FORMER_MODULE RAFTLOG_TOOL PROGRAMS ARTEFACTS
 
 # Prints each check with its class, and with its budget in minutes on two fast cores.
 checks() {
@@ -42,9 +46,6 @@ END
         [[ $server = redis-8.8 || $server = valkey-9.1 ]] || echo "matrix-$server long-checks 25"
     done
     cat <<'END'
-mutants-unit long-checks 35
-mutants-server long-checks 80
-mutants-seeds long-checks 20
 sanitizer-redis long-checks 70
 sanitizer-valkey long-checks 70
 client-suites long-checks 15
@@ -56,6 +57,9 @@ kubernetes long-checks 25
 object-store long-checks 5
 benchmark long-checks 10
 large long-checks 35
+mutants-unit mutants 35
+mutants-server mutants 80
+mutants-seeds mutants 20
 END
 }
 
@@ -189,10 +193,14 @@ present_code() {
 
 # run_and_record CHECK BUDGET
 run_and_record() {
-    local log="$logs/$1.log" code result=passed started=$SECONDS minutes counts
+    local log="$logs/$1.log" code result=passed started minutes counts
+    # Each check uses all cores. Beside another one, its tests time out and its leaders are deposed without a fault.
+    flock --nonblock 8 || { echo "== $1 waits for another check on this machine" && flock 8; }
+    started=$SECONDS
     code="$(present_code)"
     echo "== $1 on $code, with a budget of $2 minutes; output in $log"
-    run_check "$1" >"$log" 2>&1 </dev/null || result=FAILED
+    run_check "$1" >"$log" 2>&1 </dev/null 8>&- || result=FAILED
+    flock --unlock 8
     [ "$(present_code)" = "$code" ] || code="${code%% *} with changes"
     minutes=$(((SECONDS - started + 59) / 60))
     counts="$(grep -a . "$log" | tail -1 | sed "s,$PWD/,,g; s,|,/,g" | cut -c1-200)"
@@ -238,6 +246,7 @@ for word in "$@"; do
 done
 
 mkdir -p "$logs"
+exec 8>>/tmp/redis-raft-release-checks.lock
 failed=()
 for line in "${chosen[@]}"; do run_and_record "${line% *}" "${line#* }" || failed+=("${line% *}"); done
 [ "${#failed[@]}" -eq 0 ] || { echo "FAILED: ${failed[*]}" && exit 1; }

@@ -39,18 +39,20 @@ build_server() {
         USE_SYSTEMD=no REDIS_LD="$link" SERVER_LD="$link" >"$2/build.log" 2>&1 || fail "cannot build $1: see $2/build.log"
 }
 
-# Builds the module from a copy of the sources, with the fault of tests/sanitizer/control.patch added. The copy keeps
-# the files' modification times, so that cargo rebuilds nothing needlessly.
+# Builds the module from a copy of the sources, with the fault of tests/sanitizer/control.patch added. A checksum of the
+# copy decides whether to build. Modification times would hide a file that has changed during the last build.
 build_module() {
-    local copy="$home/module" planted
+    local copy="$home/module" checksum
     rm -rf "$copy"
     mkdir -p "$copy"
-    git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x -C "$copy"
+    git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x --touch -C "$copy"
     patch --quiet --batch -p1 -d "$copy" <tests/sanitizer/control.patch
-    planted="$(sed -n 's|^+++ b/||p' tests/sanitizer/control.patch)"
-    touch -r "$planted" "$copy/$planted"
+    checksum="$({ rustc --version && find "$copy" -type f -print0 | sort -z | xargs -0 sha256sum; } | sha256sum)"
+    [ ! -e "$REDISRAFT_SO" ] || ! grep -qsxF "$checksum" "$home/build/sources" || return 0
+    rm -f "$home/build/sources"
     RUSTC_WORKSPACE_WRAPPER="$PWD/tests/sanitizer/rustc.sh" \
         cargo build --profile checks --lib --manifest-path "$copy/Cargo.toml" --target-dir "$home/build"
+    echo "$checksum" >"$home/build/sources"
 }
 
 # Builds the test programs, without instrumentation. Building the tests `tool` and `usage` also builds the programs that
