@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use crate::effects::EffectKeys;
 use redisraft_model::records::implicit_deletions::shown_words;
 use redisraft_resp::Effect;
+use redisraft_text::hex;
 
 /// Arguments longer than this many bytes are shortened, unless all is asked for.
 const SHORT_BYTES: usize = 64;
@@ -93,10 +94,6 @@ pub fn quote(bytes: &[u8]) -> String {
     }
     text.push('"');
     text
-}
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Rows of 16 bytes with their offsets, in hex and as text.

@@ -4,6 +4,7 @@ use redisraft_model::cluster::address::without_password;
 use redisraft_model::settings::{COMMENT, FOREIGN, Kind, SETTINGS, Setting, SettingsError, Syntax, Value};
 use redisraft_text::shortened;
 use std::fmt;
+use strsim::levenshtein;
 
 /// The parsed arguments in their original order. Each setting occurs at most once: several lists of addresses are
 /// joined into one.
@@ -177,24 +178,9 @@ fn most_similar(name: &str) -> Option<&'static str> {
     if name.len() > MAX_NAME_BYTES {
         return None;
     }
-    let candidates = SETTINGS.iter().map(|setting| (edit_distance(name, setting.name), setting.name));
+    let candidates = SETTINGS.iter().map(|setting| (levenshtein(name, setting.name), setting.name));
     // A third of the name may differ: beyond that a suggestion is a guess.
     candidates.filter(|(distance, found)| distance * 3 <= found.len()).min().map(|(_, found)| found)
-}
-
-/// Levenshtein distance of two texts, in bytes.
-fn edit_distance(left: &str, right: &str) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (left_position, left_byte) in left.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = left_position + 1;
-        for (right_position, right_byte) in right.bytes().enumerate() {
-            let replaced = diagonal + usize::from(left_byte != right_byte);
-            diagonal = row[right_position + 1];
-            row[right_position + 1] = replaced.min(diagonal + 1).min(row[right_position] + 1);
-        }
-    }
-    row[right.len()]
 }
 
 #[cfg(test)]
@@ -339,8 +325,8 @@ mod tests {
 
     #[test]
     fn edit_distances() {
-        assert_eq!(edit_distance("", "abc"), 3);
-        assert_eq!(edit_distance("kitten", "sitting"), 3);
-        assert_eq!(edit_distance("addr", "addr"), 0);
+        assert_eq!(levenshtein("", "abc"), 3);
+        assert_eq!(levenshtein("kitten", "sitting"), 3);
+        assert_eq!(levenshtein("addr", "addr"), 0);
     }
 }

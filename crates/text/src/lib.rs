@@ -45,8 +45,7 @@ pub fn check_path_length(path: &[u8]) -> Result<(), String> {
 
 /// The longest beginning of `text` that has at most `bytes` and ends between two characters.
 pub fn truncated(text: &str, bytes: usize) -> &str {
-    let end = (0..=bytes.min(text.len())).rev().find(|at| text.is_char_boundary(*at));
-    &text[..end.unwrap_or(0)]
+    &text[..text.floor_char_boundary(bytes)]
 }
 
 pub fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
@@ -62,20 +61,12 @@ pub fn size(bytes: u64) -> String {
 
 /// In lower case.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 pub fn from_hex<const LENGTH: usize>(text: &[u8]) -> Option<[u8; LENGTH]> {
-    if text.len() != 2 * LENGTH {
-        return None;
-    }
     let mut bytes = [0; LENGTH];
-    for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
-        let high = (pair[0] as char).to_digit(16)?;
-        let low = (pair[1] as char).to_digit(16)?;
-        *byte = (high * 16 + low) as u8;
-    }
-    Some(bytes)
+    hex::decode_to_slice(text, &mut bytes).ok().map(|()| bytes)
 }
 
 #[cfg(test)]

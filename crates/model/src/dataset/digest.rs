@@ -41,10 +41,7 @@ impl ModuleValues {
 
 /// Parses the forty hexadecimal digits of `DEBUG DIGEST`.
 pub fn parse(text: &str) -> Option<Digest> {
-    let digits: Vec<u8> =
-        text.chars().map(|digit| digit.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits.as_chunks::<2>().0.iter().map(|pair| pair[0] << 4 | pair[1]).collect();
-    bytes.try_into().ok().filter(|_| digits.len() == 2 * DIGEST_BYTES)
+    redisraft_text::from_hex(text.as_bytes())
 }
 
 #[cfg(test)]
