@@ -37,14 +37,15 @@ pub fn find_in(table: &str, device: u64, inode: u64) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nix::fcntl::{Flock, FlockArg};
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     #[test]
     fn holder_is_found_while_other_locks_come_and_go() {
         let (directory, is_over) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
         let lock = |name: &str| {
-            Flock::lock(File::create(directory.path().join(name)).unwrap(), FlockArg::LockExclusive).unwrap()
+            let file = File::create(directory.path().join(name)).unwrap();
+            file.lock().unwrap();
+            file
         };
         let _held = lock("LOCK");
         let misses = std::thread::scope(|scope| {

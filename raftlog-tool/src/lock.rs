@@ -1,11 +1,9 @@
 //! The lock of a log, for the commands that write.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::{Uid, User, geteuid};
 use redisraft_storage::log::LogError;
 use redisraft_storage::log::disk::{Disk, SystemDisk};
@@ -35,10 +33,11 @@ pub fn take(directory: &Path, quietly: bool) -> Result<Lock, Failure> {
     if !path.exists() {
         return Ok(None);
     }
-    match Flock::lock(File::open(&path).map_err(failed)?, FlockArg::LockExclusiveNonblock) {
-        Ok(lock) => Ok(Some(Box::new(lock))),
-        Err((_, Errno::EWOULDBLOCK)) => Err(in_use()),
-        Err((_, errno)) => Err(failed(errno.into())),
+    let file = File::open(&path).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(Box::new(file))),
+        Err(TryLockError::WouldBlock) => Err(in_use()),
+        Err(TryLockError::Error(error)) => Err(failed(error)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The system calls that take a name. Each resolves it from a directory's descriptor.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, AtFlags, Flock, FlockArg, OFlag, openat, renameat};
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{self, SFlag, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
@@ -107,15 +107,23 @@ impl<'p> Place<'p> {
     }
 
     pub fn lock(self) -> io::Result<Option<Guard>> {
-        match Flock::lock(self.file(OFlag::O_RDWR | OFlag::O_CREAT, 0o666)?, FlockArg::LockExclusiveNonblock)
-        {
-            Ok(lock) => {
-                lock.set_len(0)?;
-                lock.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0)?;
-                Ok(Some(Box::new(lock)))
-            }
-            Err((_, Errno::EWOULDBLOCK)) => Ok(None),
-            Err((_, errno)) => Err(errno.into()),
-        }
+        let file = self.file(OFlag::O_RDWR | OFlag::O_CREAT, 0o666)?;
+        let lock = match file.try_lock() {
+            Ok(()) => Locked(file),
+            Err(TryLockError::WouldBlock) => return Ok(None),
+            Err(TryLockError::Error(error)) => return Err(error),
+        };
+        lock.0.set_len(0)?;
+        lock.0.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0)?;
+        Ok(Some(Box::new(lock)))
+    }
+}
+
+/// A locked file. Closing it would not release the lock while a forked child still has its descriptor.
+struct Locked(File);
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
     }
 }
