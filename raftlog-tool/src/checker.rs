@@ -1,6 +1,6 @@
 //! Finds the `redis-check-rdb` that reads snapshots and backups for `verify --deep` and `backups --verify`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use redisraft_machine::checker::Checker;
 
@@ -10,8 +10,6 @@ pub const ADVICE: &str = "name the redis-check-rdb of the nodes' server with --c
 
 /// A missing program is no error here. It fails the first check, and there may be none.
 pub fn find(named: Option<&Path>) -> Checker {
-    let directories: Vec<PathBuf> =
-        std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-    let installed = NAMES.into_iter().find(|name| directories.iter().any(|it| it.join(name).is_file()));
+    let installed = NAMES.into_iter().find(|name| which::which(name).is_ok());
     Checker::at(named.unwrap_or(Path::new(installed.unwrap_or(NAMES[0]))).into())
 }

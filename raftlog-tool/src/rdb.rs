@@ -83,12 +83,7 @@ fn publish(finished: &Path, target: &Path) -> io::Result<()> {
 
 /// Returns an absolute path, as the server runs in another directory.
 fn find_server(named: Option<&Path>) -> Result<PathBuf, Failure> {
-    let search = |name: &Path| match name.components().count() {
-        1 => {
-            std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(name)).find(|it| it.is_file())
-        }
-        _ => name.is_file().then(|| name.to_path_buf()),
-    };
+    let search = |name: &Path| which::which(name).ok();
     let found = named.map_or_else(|| SERVERS.iter().find_map(|name| search(Path::new(name))), search);
     found.and_then(|path| std::path::absolute(path).ok()).ok_or_else(|| {
         let sought = named.map_or(SERVERS.join(" or "), |path| path.display().to_string());

@@ -3,7 +3,7 @@
 use std::env;
 use std::path::{Path, PathBuf, absolute};
 
-use nix::unistd::{AccessFlags, access};
+use which::which;
 
 use crate::Result;
 
@@ -25,31 +25,18 @@ impl Programs {
 
 /// The command line client that this machine has.
 pub fn client() -> &'static str {
-    let is_installed = |name: &&str| on_path(name.as_ref()).is_some();
-    ["redis-cli", "valkey-cli"].into_iter().find(is_installed).unwrap_or("redis-cli")
-}
-
-fn is_program(path: &Path) -> bool {
-    path.is_file() && access(path, AccessFlags::X_OK).is_ok()
-}
-
-fn on_path(name: &Path) -> Option<PathBuf> {
-    env::split_paths(&env::var_os("PATH")?)
-        .map(|directory| directory.join(name))
-        .find(|path| is_program(path))
+    ["redis-cli", "valkey-cli"].into_iter().find(|name| which(name).is_ok()).unwrap_or("redis-cli")
 }
 
 fn find_server(given: Option<&Path>) -> Result<PathBuf> {
     let Some(given) = given else {
-        let found = ["redis-server", "valkey-server"].into_iter().find_map(|name| on_path(name.as_ref()));
+        let found = ["redis-server", "valkey-server"].into_iter().find_map(|name| which(name).ok());
         let missing =
             "neither redis-server nor valkey-server is in PATH: install one, or name it with --server";
         return found.ok_or_else(|| missing.into());
     };
-    let is_name = given.components().count() == 1;
-    let found = if is_name { on_path(given) } else { is_program(given).then(|| given.to_owned()) };
-    let place = if is_name { " in PATH" } else { "" };
-    found.ok_or_else(|| format!("--server: there is no program {}{place}", given.display()))
+    let place = if given.components().count() == 1 { " in PATH" } else { "" };
+    which(given).map_err(|_| format!("--server: there is no program {}{place}", given.display()))
 }
 
 fn find_module(given: Option<&Path>) -> Result<PathBuf> {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::process::{Command, Stdio};
 
 use redisraft_model::server::version::Server;
+use which::which;
 
 use super::layout::Layout;
 use crate::Result;
@@ -77,20 +78,13 @@ pub fn find_client(layout: &Layout) -> Result<PathBuf> {
     let names = [format!("{}-cli", layout.product), "valkey-cli".into()];
     let server = find_server(layout).ok();
     let beside = names.iter().filter_map(|name| Some(server.as_ref()?.with_file_name(name)));
-    let found =
-        beside.chain(names.iter().filter_map(|name| on_path(name.as_ref()))).find(|path| path.is_file());
+    let found = beside.chain(names.iter().filter_map(|name| which(name).ok())).find(|path| path.is_file());
     found.ok_or_else(|| format!("there is no {0}-cli: run `apt install {0}-tools`", layout.product))
-}
-
-fn on_path(name: &Path) -> Option<PathBuf> {
-    env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|path| path.is_file())
 }
 
 /// Links stay unresolved: Debian's redis-server is a link to a program that acts by its name.
 fn find_program(name: &Path) -> Option<PathBuf> {
-    let found =
-        if name.components().count() == 1 { on_path(name) } else { name.is_file().then(|| name.into()) };
-    absolute(found?).ok()
+    absolute(which(name).ok()?).ok()
 }
 
 fn find_server(layout: &Layout) -> Result<PathBuf> {
