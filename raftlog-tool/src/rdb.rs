@@ -135,7 +135,8 @@ struct Scratch {
 impl Scratch {
     fn beside(target: &Path) -> Result<Scratch, Failure> {
         let create = || {
-            let name = format!("raftlog-tool-{:08x}.tmp", getrandom::u32().unwrap_or(std::process::id()));
+            let name =
+                format!("raftlog-tool-{}.tmp", redisraft_text::random_hex(4).map_err(io::Error::other)?);
             let path = std::path::absolute(target.with_file_name(name))?;
             DirBuilder::new().mode(0o700).create(&path)?;
             let mut shell = Command::new("/bin/sh");

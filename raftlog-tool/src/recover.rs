@@ -193,7 +193,7 @@ fn random<const LENGTH: usize>() -> [u8; LENGTH] {
 
 /// A cluster id, as INIT makes one.
 fn random_id() -> String {
-    random::<{ CLUSTER_ID_BYTES / 2 }>().iter().map(|byte| format!("{byte:02x}")).collect()
+    redisraft_text::random_hex(CLUSTER_ID_BYTES / 2).expect("the system has random numbers")
 }
 
 fn notes(found: &Found) -> Vec<String> {

@@ -10,7 +10,7 @@ use fastrand::Rng;
 use crate::cli::ChaosArguments;
 use crate::control::{Fault, GroupName, Request, Target, ask};
 use crate::signals::Signals;
-use crate::{Result, random, say};
+use crate::{Result, say};
 
 const FAULTS: [Fault; 5] = [
     Fault::Kill(Target::Leader),
@@ -51,6 +51,7 @@ fn size(port: u16) -> Result<(u8, u8)> {
 
 pub fn run(port: u16, arguments: &ChaosArguments) -> Result<()> {
     let signals = Signals::catch()?;
+    let random = || getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"));
     let seed = arguments.seed.map_or_else(|| random().map(|number| number % 1_000_000), Ok)?;
     let mut dice = Rng::with_seed(seed);
     let began = Instant::now();

@@ -5,6 +5,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use redisraft_text::random_hex;
+
 use crate::cli::StartArguments;
 use crate::control::{Fault, GroupName, Target};
 use crate::directory::Directory;
@@ -13,7 +15,7 @@ use crate::process::State;
 use crate::programs::Programs;
 use crate::server::{LOG, Recipe, Server};
 use crate::signals::Signals;
-use crate::{Result, listed, ports, random, slots};
+use crate::{Result, listed, ports, slots};
 
 /// The limit of each wait.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -47,7 +49,7 @@ impl<'s> Cluster<'s> {
         let recipe = Recipe {
             program: programs.server,
             arguments: arguments.server_arguments.clone(),
-            password: format!("{:016x}{:016x}", random()?, random()?),
+            password: random_hex(16)?,
         };
         let prepare = |port, addresses, seeds: &[u16], own: &str| {
             let seeds = seeds.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");

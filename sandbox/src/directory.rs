@@ -9,9 +9,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::geteuid;
+use redisraft_text::random_hex;
 
+use crate::Result;
 use crate::cli::NAME;
-use crate::{Result, random};
 
 /// This file is made after the lock is taken. A directory without it is just being made, or is no sandbox's.
 const MARK: &str = "deleted-when-the-sandbox-ends";
@@ -24,7 +25,7 @@ pub struct Directory {
 
 impl Directory {
     pub fn create() -> Result<Self> {
-        let path = std::env::temp_dir().join(format!("{NAME}-{:08x}", random()? >> 32));
+        let path = std::env::temp_dir().join(format!("{NAME}-{}", random_hex(4)?));
         let create = || -> io::Result<Self> {
             let path = std::path::absolute(&path)?;
             DirBuilder::new().mode(0o700).create(&path)?;

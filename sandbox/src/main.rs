@@ -88,10 +88,6 @@ fn say(text: &str) -> Result<()> {
     writeln!(std::io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
 }
 
-fn random() -> Result<u64> {
-    getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"))
-}
-
 /// "1", "1 and 2", "1, 2 and 3".
 fn listed(ports: &[u16]) -> String {
     let words: Vec<String> = ports.iter().map(u16::to_string).collect();

@@ -80,10 +80,3 @@ fn say(text: &str) -> Result<()> {
 fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }
-
-/// `bytes` random bytes as hexadecimal digits, which need no quoting in a URL, a shell or a configuration.
-fn random_word(bytes: usize) -> Result<String> {
-    let mut random = vec![0; bytes];
-    getrandom::fill(&mut random).map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    Ok(redisraft_text::hex(&random))
-}

@@ -50,7 +50,7 @@ use redisraft_model::time::clock;
 use redisraft_net::{LinkConfig, Links};
 use redisraft_node::runtime::{Found, Runtime, find_log};
 use redisraft_restore::Restorer;
-use redisraft_text::hex;
+use redisraft_text::random_hex;
 use std::cell::{Cell, RefCell};
 use std::net::TcpListener;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
@@ -153,9 +153,9 @@ fn setup(ctx: &Ctx, settings: &Arc<Settings>, binds: &Binds) -> Result<Setup, St
         server_release: info::release(ctx),
         restored_config: existing_data::shared_config(ctx)?,
         server_in_tls: plain.is_none(),
-        capture_secret: random_hex()?,
+        capture_secret: random_hex(20)?,
         // With its span the token is still short enough for the server to keep it in one allocation.
-        feed_token: random_hex()?.as_bytes()[..24].into(),
+        feed_token: random_hex(12)?.as_bytes().into(),
     })
 }
 
@@ -205,12 +205,6 @@ fn server_port(ctx: &Ctx, setting: &str) -> Option<u16> {
     ctx.config_get(setting).ok()?.parse().ok().filter(|port| *port != 0)
 }
 
-fn random_hex() -> Result<String, String> {
-    let mut bytes = [0; 20];
-    getrandom::fill(&mut bytes).map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    Ok(hex(&bytes))
-}
-
 /// Checks that the log's directory can be created and written to.
 fn check_directory(directory: &Path) -> Result<(), String> {
     let parent = if directory.exists() { directory } else { directory.parent().unwrap_or(Path::new("/")) };
@@ -239,7 +233,7 @@ fn start(
     let vote = votes.then(|| VoteFile::beside(&setup.log_directory));
     let directory = ctx.config_get("dir")?;
     let traces = Traces::new(Path::new(&directory), setup.server.port(), &setup.log_directory);
-    let seeds = Seeds::new(random_hex()?, vote, setup.settings.persist.then_some(traces))?;
+    let seeds = Seeds::new(random_hex(20)?, vote, setup.settings.persist.then_some(traces))?;
     let waker = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC);
     let waker = &*Box::leak(Box::new(waker.map_err(|error| format!("cannot make an eventfd: {error}"))?));
     // A full counter means that the main thread is awake already.

@@ -56,8 +56,7 @@ enum Job {
 
 /// A name that nothing else in a deployment has.
 pub(super) fn random_name() -> Result<String, String> {
-    let number = getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    Ok(format!("{number:016x}"))
+    redisraft_text::random_hex(8)
 }
 
 impl GroupWorkers {

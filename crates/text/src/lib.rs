@@ -64,6 +64,13 @@ pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
+/// `bytes` random bytes as hexadecimal digits, which need no quoting in a URL, a shell or a configuration.
+pub fn random_hex(bytes: usize) -> Result<String, String> {
+    let mut random = vec![0; bytes];
+    getrandom::fill(&mut random).map_err(|error| format!("the system gives no random numbers: {error}"))?;
+    Ok(hex(&random))
+}
+
 pub fn from_hex<const LENGTH: usize>(text: &[u8]) -> Option<[u8; LENGTH]> {
     let mut bytes = [0; LENGTH];
     hex::decode_to_slice(text, &mut bytes).ok().map(|()| bytes)

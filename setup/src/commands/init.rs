@@ -6,6 +6,7 @@ use std::process::Command;
 
 use redisraft_model::settings::MAX_SEEDS;
 use redisraft_resp::info_field;
+use redisraft_text::random_hex;
 
 use super::bring_up::{self, LocalData, Start};
 use super::members;
@@ -20,7 +21,7 @@ use crate::machine::layout::{Layout, for_shell};
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::token::NodeToken;
-use crate::{Result, files, note, random_word, say};
+use crate::{Result, files, note, say};
 
 pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let seeds = Address::parse_list(&arguments.hosts.join(" "))?;
@@ -130,8 +131,7 @@ fn new_node(seeds: Vec<Address>, beside: Option<NodeToken>, arguments: &InitArgu
             ));
         }
     }
-    let name =
-        arguments.name.clone().map_or_else(|| random_word(3).map(|word| format!("raft-{word}")), Ok)?;
+    let name = arguments.name.clone().map_or_else(|| random_hex(3).map(|word| format!("raft-{word}")), Ok)?;
     let cluster = match beside {
         Some(other) if other.name == name => {
             return Err(format!("--name {name} is the name of the other cluster"));
@@ -139,7 +139,7 @@ fn new_node(seeds: Vec<Address>, beside: Option<NodeToken>, arguments: &InitArgu
         Some(other) => NodeToken { name, seeds, has_cluster_clients: true, ..other },
         None => NodeToken {
             authority: Authority::generate(&name)?,
-            administrator: Login { user: "default".into(), password: random_word(16)? },
+            administrator: Login { user: "default".into(), password: random_hex(16)? },
             has_cluster_clients: arguments.cluster_clients,
             name,
             seeds,

@@ -2,6 +2,7 @@
 
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_resp::{Reply, info_field};
+use redisraft_text::random_hex;
 use sha2::Sha256;
 
 use super::members;
@@ -11,7 +12,7 @@ use crate::connection::{Connection, Failure, Login};
 use crate::files::node::Node;
 use crate::machine::layout::Layout;
 use crate::token::GatewayToken;
-use crate::{Result, note, random_word, say};
+use crate::{Result, note, say};
 
 const GATEWAY_RIGHTS: [&str; 2] = ["-@all", "+raft.tap"];
 /// All keys and all commands but an administrator's. Job queues list their workers by `CLIENT LIST`.
@@ -61,7 +62,7 @@ fn gateway_token(
                 "the user {user} exists, and belongs to no token: choose another name with --user"
             ));
         }
-        None => prefix + &random_word(SALT_BYTES)?,
+        None => prefix + &random_hex(SALT_BYTES)?,
     };
     let authority = &node.cluster.authority;
     let login =
