@@ -285,7 +285,7 @@ fn print_entry(name: &str, item: &Item, values: bool, output: &mut Output) -> Re
         output.write_all(b"\n")?;
     }
     if !walk.rest().is_empty() {
-        writeln!(output, "    (no command) {}", text::quote(walk.rest()))?;
+        writeln!(output, "    (no command) {}", redisraft_text::quote(walk.rest()))?;
     }
     Ok(())
 }

@@ -242,7 +242,7 @@ impl Printer {
         }
         if !walk.rest().is_empty() {
             output.styled(text::BAD, "    (no command) ")?;
-            writeln!(output, "{}", text::quote(walk.rest()))?;
+            writeln!(output, "{}", redisraft_text::quote(walk.rest()))?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use crate::effects::EffectKeys;
 use redisraft_model::records::implicit_deletions::shown_words;
 use redisraft_resp::Effect;
-use redisraft_text::hex;
+use redisraft_text::{hex, quote};
 
 /// Arguments longer than this many bytes are shortened, unless all is asked for.
 const SHORT_BYTES: usize = 64;
@@ -70,30 +70,6 @@ impl Write for Output<'_> {
     fn flush(&mut self) -> io::Result<()> {
         self.writer.flush()
     }
-}
-
-/// Quoted as redis-cli does.
-pub fn quote(bytes: &[u8]) -> String {
-    const HEX: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(bytes.len() + 2);
-    text.push('"');
-    for byte in bytes {
-        match byte {
-            b'\\' | b'"' => text.extend(['\\', char::from(*byte)]),
-            b'\n' => text.push_str("\\n"),
-            b'\r' => text.push_str("\\r"),
-            b'\t' => text.push_str("\\t"),
-            0x07 => text.push_str("\\a"),
-            0x08 => text.push_str("\\b"),
-            b' '..=b'~' => text.push(char::from(*byte)),
-            _ => {
-                let digit = |value: u8| char::from(HEX[usize::from(value)]);
-                text.extend(['\\', 'x', digit(byte >> 4), digit(byte & 15)]);
-            }
-        }
-    }
-    text.push('"');
-    text
 }
 
 /// Rows of 16 bytes with their offsets, in hex and as text.

@@ -2,10 +2,9 @@
 
 use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use redisraft_text::random_hex;
+use redisraft_text::{quote, random_hex};
 
 use crate::cli::StartArguments;
 use crate::control::{Fault, GroupName, Target};
@@ -53,7 +52,7 @@ impl<'s> Cluster<'s> {
         };
         let prepare = |port, addresses, seeds: &[u16], own: &str| {
             let seeds = seeds.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-            let module = quoted(&programs.module);
+            let module = quote(programs.module.as_os_str().as_bytes());
             let settings = format!("loadmodule {module}\nraft.seeds {seeds}\n{COMMON_SETTINGS}{own}");
             Server::prepare(port, addresses, directory.path(), &recipe, &settings)
         };
@@ -335,9 +334,4 @@ fn gateway_settings(bind: Option<IpAddr>) -> String {
     // A client of a container's published port comes from another address, which protected mode would refuse.
     let protected = if bind.is_some_and(|address| !address.is_loopback()) { "no" } else { "yes" };
     format!("raft.gateway yes\nprotected-mode {protected}\n")
-}
-
-/// A path as one word of a configuration file.
-fn quoted(path: &Path) -> String {
-    format!("\"{}\"", path.as_os_str().as_bytes().escape_ascii())
 }

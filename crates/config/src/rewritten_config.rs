@@ -9,6 +9,7 @@
 use crate::config_lines::{Line, words};
 use redisraft_model::cluster::address;
 use redisraft_model::settings::{Kind, SETTINGS, Setting, Settings, Unit, Value};
+use redisraft_text::quote;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -148,20 +149,10 @@ impl Files<'_> {
     }
 }
 
-/// The text as one word of a configuration file.
-pub(super) fn quoted(text: &str) -> String {
-    let escaped = |letter: char| match letter {
-        '"' | '\\' => format!("\\{letter}"),
-        _ if letter.is_ascii_control() => format!("\\x{:02x}", letter as u8),
-        _ => letter.into(),
-    };
-    format!("\"{}\"", text.chars().map(escaped).collect::<String>())
-}
-
 /// The value as one word of a configuration file.
 fn written(setting: &Setting, value: &Value) -> String {
     match (setting.kind, value) {
-        (_, Value::Text(text)) => quoted(text),
+        (_, Value::Text(text)) => quote(text.as_bytes()),
         (Kind::Enum { names, .. }, Value::Choice(choice)) => names[*choice].into(),
         (Kind::Number { unit, .. }, Value::Number(number)) => unit.shown(*number),
         _ => value.to_string(),
@@ -221,7 +212,8 @@ mod tests {
     #[test]
     fn a_changed_setting_overrides_the_included_one_also_with_its_default() {
         let included = "raft.read-lease yes\nraft.loglevel debug\nraft.cluster-password old";
-        let saved = "raft.cluster-password \"a \\\"b\\\\\\x0aé\"\nraft.read-lease no\nraft.loglevel notice\n";
+        let saved =
+            "raft.cluster-password \"a \\\"b\\\\\\n\\xc3\\xa9\"\nraft.read-lease no\nraft.loglevel notice\n";
         let running = password("a \"b\\\né");
         let rewritten = format!("{GENERATED}raft.cluster-password \"(hidden 0f)\"\n");
         assert_eq!(corrected(&rewritten, included, &running), format!("{GENERATED}{saved}"));

@@ -5,7 +5,7 @@
 //! puts the password back.
 
 use crate::options::is_secret;
-use crate::rewritten_config::quoted;
+use redisraft_text::quote;
 
 /// The mask contains no space, because the server writes arguments to its file without quotes.
 pub const MASK: &str = "(hidden)";
@@ -50,7 +50,7 @@ fn unmasked_line(line: &[u8], password: &str) -> Vec<u8> {
             let word = format!("{}{password}", String::from_utf8_lossy(key));
             let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"'".contains(&byte);
             let needs_quotes = word.is_empty() || !word.bytes().all(is_plain);
-            words[position] = if needs_quotes { quoted(&word) } else { word }.into_bytes();
+            words[position] = if needs_quotes { quote(word.as_bytes()) } else { word }.into_bytes();
         }
     }
     words.join(&b' ')

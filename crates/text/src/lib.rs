@@ -35,6 +35,30 @@ pub fn shortened(text: &str) -> String {
     shown
 }
 
+/// The bytes as one quoted word, as the server and `redis-cli` write it. A configuration file may hold such a word.
+pub fn quote(bytes: &[u8]) -> String {
+    const HEX: &[u8; 16] = b"0123456789abcdef";
+    let mut text = String::with_capacity(bytes.len() + 2);
+    text.push('"');
+    for byte in bytes {
+        match byte {
+            b'\\' | b'"' => text.extend(['\\', char::from(*byte)]),
+            b'\n' => text.push_str("\\n"),
+            b'\r' => text.push_str("\\r"),
+            b'\t' => text.push_str("\\t"),
+            0x07 => text.push_str("\\a"),
+            0x08 => text.push_str("\\b"),
+            b' '..=b'~' => text.push(char::from(*byte)),
+            _ => {
+                let digit = |value: u8| char::from(HEX[usize::from(value)]);
+                text.extend(['\\', 'x', digit(byte >> 4), digit(byte & 15)]);
+            }
+        }
+    }
+    text.push('"');
+    text
+}
+
 /// Refuses a path that no file can have, so that later errors may quote a path whole.
 pub fn check_path_length(path: &[u8]) -> Result<(), String> {
     match path.len() {

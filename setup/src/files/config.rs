@@ -90,18 +90,13 @@ fn unclear(line: &Line) -> String {
     )
 }
 
-/// Writes `value` as one word of a configuration.
+/// Writes `value` as one word of a configuration, with quotes unless it is a plain name or path.
 pub fn quoted(value: impl AsRef<Path>) -> String {
     let bytes = value.as_ref().as_os_str().as_encoded_bytes();
     if !bytes.is_empty() && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(byte)) {
         return String::from_utf8_lossy(bytes).into_owned();
     }
-    let escaped = bytes.iter().map(|byte| match byte {
-        b'"' | b'\\' => format!("\\{}", char::from(*byte)),
-        b' '..=b'~' => char::from(*byte).to_string(),
-        _ => format!("\\x{byte:02x}"),
-    });
-    format!("\"{}\"", escaped.collect::<String>())
+    redisraft_text::quote(bytes)
 }
 
 /// `text` with one line for the setting `name`, in the place of its first line or at the end. All else stays.
