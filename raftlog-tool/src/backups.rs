@@ -10,6 +10,7 @@ use redisraft_restore::new_cluster::directories_with_backups;
 use redisraft_storage::log::record::{RecordHeader, RecordType};
 use redisraft_storage::log::scan::Record;
 use redisraft_storage::log::{Entry, Kind, Log, ReadRecord};
+use redisraft_text::size;
 use serde::Serialize;
 
 use crate::checker;
@@ -17,7 +18,7 @@ use crate::cli::{BackupsArguments, ReportFormat};
 use crate::failure::{CLEAN, DAMAGE, Failure};
 use crate::object::SCHEMA;
 use crate::source::{EntryState, Item};
-use crate::text::{self, Output, file_name, size};
+use crate::text::{self, Output, file_name};
 use crate::time::{self, Clock};
 
 /// The catalog of `directory` if that has backups and no log. Fails if they are of several clusters.

@@ -6,12 +6,12 @@ use redisraft_model::cluster::members::Members;
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
 use redisraft_storage::log::meta::Meta;
 use redisraft_storage::snapshot::{About, Depth, Loader, NotLoaded, SnapshotError, survey};
+use redisraft_text::size;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::checker;
 use crate::failure::Failure;
-use crate::text::size;
 
 /// The snapshots as a start would find them.
 #[derive(Default)]

@@ -15,10 +15,10 @@ use crate::object::SCHEMA;
 use crate::progress::Progress;
 use crate::select::{Filter, TypeName};
 use crate::source::{EntryState, Item, Source};
-use crate::text::{self, Output, grouped, size};
+use crate::text::{self, Output, grouped};
 use crate::time;
 use redisraft_resp::effects;
-use redisraft_text::quote;
+use redisraft_text::{quote, size};
 
 /// Most different names of a table that are counted; more are counted together.
 const MAX_NAMES: usize = 100_000;

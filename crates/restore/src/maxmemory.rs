@@ -6,6 +6,7 @@ use redisraft_model::records::restore_point::MAXMEMORY_NOTE;
 use redisraft_model::settings::Unit;
 use redisraft_model::shared_config::State;
 use redisraft_resp::{info_databases, info_field};
+use redisraft_text::size;
 
 const MAXMEMORY: &str = "maxmemory";
 const POLICY: &str = "maxmemory-policy";
@@ -88,10 +89,6 @@ pub fn fit(
     Ok(lines)
 }
 
-fn size(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,9 +124,9 @@ mod tests {
     #[test]
     fn eviction_needs_force_and_other_excess_is_a_warning() {
         for (own, former, place) in [
-            (60, None, "60.0 MiB on this node"),
-            (0, Some(60), "60.0 MiB in the"),
-            (80, Some(60), "80.0 MiB on this"),
+            (60, None, "60 MiB on this node"),
+            (0, Some(60), "60 MiB in the"),
+            (80, Some(60), "80 MiB on this"),
         ] {
             let text = |policy, is_forced| outcome(own, former, policy, is_forced).0;
             let refusal = text("allkeys-lru", false);

@@ -44,7 +44,9 @@ impl fmt::Display for Progress {
                 write!(f, "step 3 of 4: loading the data into a temporary server, {} %", percent(done, total))
             }
             Progress::Dividing { keys } => write!(f, "step 3 of 4: dividing the slots, {keys} keys scanned"),
-            Progress::Saving { bytes } => write!(f, "step 4 of 4: saving the dump, {} MiB", bytes >> 20),
+            Progress::Saving { bytes } => {
+                write!(f, "step 4 of 4: saving the dump, {}", redisraft_text::size(bytes))
+            }
         }
     }
 }

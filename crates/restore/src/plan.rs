@@ -1,6 +1,7 @@
 //! Decides how the past enters the leader, or why it cannot, and words what it will discard.
 
 use crate::records::shown;
+use redisraft_text::size;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most that one transaction writes. An entry ends a little above it.
@@ -128,10 +129,6 @@ pub struct Plan {
     pause_ms: u64,
 }
 
-fn megabytes(bytes: u64) -> String {
-    format!("{} MB", bytes.div_ceil(1_000_000))
-}
-
 impl Difference {
     fn of_past(&self, part: fn(&Keys) -> u64) -> u64 {
         part(&self.overwritten) + part(&self.brought_back) + part(&self.unchanged)
@@ -165,10 +162,10 @@ impl Difference {
         if written > MAX_TRANSACTION_BYTES || held > MAX_HELD_BYTES {
             return Err(format!(
                 "a transaction would compare {} and write {}, and is limited to {} and {}: restore in parts, by MATCH",
-                megabytes(held),
-                megabytes(written),
-                megabytes(MAX_HELD_BYTES),
-                megabytes(MAX_TRANSACTION_BYTES)
+                size(held),
+                size(written),
+                size(MAX_HELD_BYTES),
+                size(MAX_TRANSACTION_BYTES)
             ));
         }
         if leader_info.stall_limit_ms != 0 && pause_ms > leader_info.stall_limit_ms {
@@ -250,12 +247,12 @@ impl Difference {
             match plan.way {
                 Way::Transaction => format!(
                     "by: one transaction of {}; clients wait for about {} ms",
-                    megabytes(self.written_bytes()),
+                    size(self.written_bytes()),
                     plan.pause_ms + 1
                 ),
                 Way::Swap => format!(
                     "by: a swap, after {} were written to spare databases, which no client may use meanwhile: {}",
-                    megabytes(self.of_past(|keys| keys.bytes)),
+                    size(self.of_past(|keys| keys.bytes)),
                     spares.join(", ")
                 ),
             },
@@ -281,8 +278,8 @@ impl Difference {
 fn no_room(memory: u64, leader_info: &LeaderInfo) -> String {
     format!(
         "the leader needs {} of memory, and has {}: raise maxmemory, or delete keys first",
-        megabytes(memory),
-        megabytes(leader_info.memory_limit)
+        size(memory),
+        size(leader_info.memory_limit)
     )
 }
 

@@ -78,8 +78,8 @@ pub fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
 
 /// A number of bytes for people, rounded down to two digits or more.
 pub fn size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
-    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((10, "KiB"));
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((0, "B"));
     format!("{} {unit}", bytes >> shift)
 }
 
@@ -111,6 +111,12 @@ mod tests {
         assert_eq!(from_hex::<1>(b"0g"), None);
         assert_eq!(from_hex::<1>(b"+1"), None);
         assert_eq!(from_hex::<1>(b"000"), None);
+    }
+
+    #[test]
+    fn a_size_keeps_at_least_two_digits() {
+        let sizes = [0, 1023, 1536, (10 << 10) - 1, 10 << 10, 64 << 20].map(size);
+        assert_eq!(sizes, ["0 B", "1023 B", "1536 B", "10239 B", "10 KiB", "64 MiB"]);
     }
 
     #[test]
