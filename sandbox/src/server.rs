@@ -2,13 +2,13 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{IpAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use redisraft_resp::{Reply, encode_command, info_field, parse_reply};
+use redisraft_resp::{Reply, blocking, info_field};
 
 use crate::Result;
 use crate::cluster::PATIENCE;
@@ -132,29 +132,9 @@ impl Server {
     fn exchange(&self, timeout: Duration, line: &str) -> io::Result<Reply> {
         let mut stream = TcpStream::connect_timeout(&(LOOPBACK, self.port).into(), REPLY_TIMEOUT)?;
         stream.set_read_timeout(Some(timeout))?;
-        match send(&mut stream, &format!("AUTH {USER} {}", self.recipe.password))? {
+        match blocking::call(&mut stream, ["AUTH", USER, &self.recipe.password])? {
             refusal @ Reply::Error(_) => Ok(refusal),
-            _ => send(&mut stream, line),
-        }
-    }
-}
-
-fn send(stream: &mut TcpStream, line: &str) -> io::Result<Reply> {
-    let mut request = Vec::new();
-    encode_command(&mut request, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-    stream.write_all(&request)?;
-    let (mut received, mut chunk) = (Vec::new(), [0; 16_384]);
-    loop {
-        if let Some((reply, _)) = parse_reply(&received).map_err(io::Error::other)? {
-            return Ok(reply);
-        }
-        match stream.read(&mut chunk) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(count) => received.extend(&chunk[..count]),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            Err(error) => return Err(error),
+            _ => blocking::call(&mut stream, line.split(' ')),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redisraft_resp::{Reply, encode_command, parse_reply};
+use redisraft_resp::{Reply, blocking};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{CertificateError, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -157,20 +157,7 @@ impl Connection {
 
     /// An error reply is a [`Failure::Refused`].
     pub fn call(&mut self, words: &[&str]) -> Result<Reply, Failure> {
-        let mut request = Vec::new();
-        encode_command(&mut request, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
-        self.stream.write_all(&request)?;
-        self.stream.flush()?;
-        let (mut received, mut chunk) = (Vec::new(), [0; 16_384]);
-        loop {
-            if let Some((reply, _)) = parse_reply(&received).map_err(io::Error::other)? {
-                return reply.into_result().map_err(Failure::Refused);
-            }
-            match self.stream.read(&mut chunk)? {
-                0 => return Err(Failure::Broken(ErrorKind::UnexpectedEof.into())),
-                count => received.extend(&chunk[..count]),
-            }
-        }
+        blocking::call(&mut self.stream, words.iter().copied())?.into_result().map_err(Failure::Refused)
     }
 
     /// Like [`Connection::call`], for a command that takes as long as a dump.

@@ -17,7 +17,7 @@ use redisraft_frontend::keyspace::{Cursor, Scan};
 use redisraft_frontend::once;
 use redisraft_frontend::slots::{self, Map};
 use redisraft_model::dataset::blessing::{self, Blessing};
-use redisraft_resp::{Reply, ReplyEnd, encode_command, info_databases, info_field, parse_long_reply};
+use redisraft_resp::{Reply, blocking, info_databases, info_field};
 use redisraft_storage::snapshot::{VALKEY_STREAM, plain_compression};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -312,7 +312,7 @@ impl PastServer {
 
     /// Like [`PastServer::pipeline`], but an error is a reply.
     pub(super) fn pipeline_with_errors(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, String> {
-        pipeline_with_errors(&mut self.stream, commands).map_err(has_failed)
+        blocking::pipeline(&mut self.stream, commands).map_err(has_failed)
     }
 
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, String> {
@@ -486,33 +486,8 @@ fn when_loaded(stream: UnixStream) -> io::Result<UnixStream> {
 
 /// Sends all commands, and then reads their replies. An error reply is an `Err`.
 fn pipeline(stream: &mut impl Stream, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
-    let replies = pipeline_with_errors(stream, commands)?.into_iter();
+    let replies = blocking::pipeline(stream, commands)?.into_iter();
     replies.map(|reply| reply.into_result().map_err(io::Error::other)).collect()
-}
-
-fn pipeline_with_errors(stream: &mut impl Stream, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
-    let mut output = Vec::new();
-    commands.iter().for_each(|command| encode_command(&mut output, command));
-    stream.write_all(&output)?;
-    let (mut input, mut piece) = (Vec::new(), vec![0; 1 << 16]);
-    let (mut replies, mut start, mut end) = (Vec::new(), 0, ReplyEnd::default());
-    while replies.len() < commands.len() {
-        // Looking for the end first keeps a long array from being parsed again with each piece.
-        if end.find(&input[start..]).map_err(io::Error::other)?.is_some() {
-            let parsed = parse_long_reply(&input[start..]).map_err(io::Error::other)?;
-            let (reply, length) = parsed.ok_or(io::ErrorKind::InvalidData)?;
-            replies.push(reply);
-            (start, end) = (start + length, ReplyEnd::default());
-            continue;
-        }
-        match stream.read(&mut piece) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(length) => input.extend_from_slice(&piece[..length]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(replies)
 }
 
 #[cfg(test)]
