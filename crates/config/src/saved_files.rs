@@ -7,10 +7,9 @@
 use crate::config_lines::unquoted_number;
 use crate::secret_arguments::unmasked_file;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::Path;
 
 /// Rules that every user gets.
 pub const GRANTED: [&str; 8] = [
@@ -85,26 +84,10 @@ pub fn own_rules(text: &[u8]) -> BTreeSet<String> {
     rules.filter(|rule| rule.starts_with("+raft") || rule.starts_with("-raft")).map(str::to_string).collect()
 }
 
-/// Replaces the file atomically and durably.
+/// Replaces the file atomically and durably. It keeps its permissions.
 pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".raft-{}", std::process::id()));
-    let new = PathBuf::from(name);
-    let written = write(&new, text, fs::metadata(path)?.permissions()).and_then(|()| fs::rename(&new, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&new); // it may never have been there
-        return written;
-    }
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-}
-
-fn write(path: &Path, text: &[u8], permissions: fs::Permissions) -> io::Result<()> {
-    // The text may hold passwords, so nobody else may open the file before it has its permissions.
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.set_permissions(permissions)?;
-    file.write_all(text)?;
-    file.sync_all()
+    let permissions = fs::metadata(path)?.permissions();
+    redisraft_text::file::replace(path, text, |file| file.set_permissions(permissions))
 }
 
 #[cfg(test)]

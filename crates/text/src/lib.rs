@@ -1,8 +1,9 @@
-//! Small tools for words and lines of text.
+//! Small tools for words, lines and files of text.
 //!
 //! This crate is internal to redis-raft, and changes without notice.
 #![forbid(unsafe_code)]
 
+pub mod file;
 pub mod glob;
 pub mod log_lines;
 

@@ -2,12 +2,12 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use redisraft_storage::log::disk::{Disk, Mode, SystemDisk};
-use redisraft_storage::log::segment::{FileName, parse_file_name, temporary_path};
+use redisraft_storage::log::segment::{FileName, parse_file_name};
 
 use crate::failure::Failure;
 
@@ -118,14 +118,7 @@ pub fn write_at(file: &Path, bytes: &[u8], offset: u64) -> Result<(), Failure> {
 
 /// Replaces a file in one step.
 pub fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let temporary = temporary_path(file);
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let handle = options.open(&temporary).map_err(failed("create", &temporary))?;
-    handle.write_all_at(bytes, 0).map_err(failed("write", &temporary))?;
-    handle.sync_all().map_err(failed("fsync", &temporary))?;
-    fs::rename(&temporary, file).map_err(failed("rename", &temporary))?;
-    sync_directory(file.parent().unwrap_or(file))
+    redisraft_text::file::replace(file, bytes, |_| Ok(())).map_err(failed("replace", file))
 }
 
 pub fn length(file: &Path) -> Result<u64, Failure> {

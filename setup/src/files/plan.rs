@@ -1,7 +1,7 @@
 //! The directories and files that a command will write. `--dry-run` shows them instead.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -128,24 +128,19 @@ impl<'a> Plan<'a> {
         };
         let parent = item.path.parent().unwrap_or(&item.path);
         fs::create_dir_all(parent)?;
-        // Under another name first, so that nobody sees it incomplete or with other rights.
-        let mut draft = tempfile::Builder::new();
-        draft.prefix(".redis-raft-");
         match &item.content {
             Content::Directory => {
-                let draft = draft.make_in(parent, |path| DirBuilder::new().mode(0o700).create(path))?;
+                // Under another name first, so that nobody sees it with other rights.
+                let create = |path: &Path| DirBuilder::new().mode(0o700).create(path);
+                let draft = tempfile::Builder::new().prefix(".redis-raft-").make_in(parent, create)?;
                 set_rights(&File::open(draft.path())?)?;
                 draft.persist(&item.path).map_err(|error| error.error)?;
+                File::open(parent)?.sync_all()
             }
             Content::Text { text, .. } => {
-                let mut draft = draft.tempfile_in(parent)?;
-                set_rights(draft.as_file())?;
-                draft.write_all(text.as_bytes())?;
-                draft.as_file().sync_all()?;
-                draft.persist(&item.path)?;
+                redisraft_text::file::replace(&item.path, text.as_bytes(), set_rights)
             }
         }
-        File::open(parent)?.sync_all()
     }
 }
 
