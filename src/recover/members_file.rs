@@ -65,9 +65,11 @@ pub fn parse(
             format!("{} bytes", text.len()),
         );
     }
-    let Some(text) = decode(text) else {
+    let Ok(text) = redisraft_text::file::text(text) else {
         return wrong(None, "a text", "bytes that are not UTF-8".into());
     };
+    // Files that were joined have a byte order mark each, and a line may end with a lone carriage return.
+    let text = text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n");
     let mut lines: Vec<Line> = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let number = Some(number + 1);
@@ -120,22 +122,6 @@ pub fn parse(
         true => Ok(lines),
         false => wrong(None, &format!("a line for node {own}, whose log this is"), "none".into()),
     }
-}
-
-/// UTF-8, or the UTF-16 that a byte order mark announces. Lines may also end with a lone carriage return.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>())
-            .ok()
-            .filter(|_| rest.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    Some(text?.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Decimal digits only, without a leading zero: `u64::from_str` would also take a plus sign.
