@@ -61,7 +61,8 @@ fn password(bytes: &[u8]) {
         Ok(password) => {
             assert!(!password.is_empty() && !password.contains(['\r', '\n', '\0']));
             assert_eq!(
-                String::from_utf8_lossy(bytes)
+                redisraft_text::file::text(bytes)
+                    .unwrap_or_default()
                     .trim_start_matches('\u{feff}')
                     .lines()
                     .next()

@@ -26,8 +26,7 @@ pub fn parse(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > MAX_BYTES {
         return Err(format!("it is longer than {MAX_BYTES} bytes"));
     }
-    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("it is not text in UTF-8")?;
+    let text = redisraft_text::file::text(bytes).map_err(|error| error.to_string())?;
     match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => Err("it is empty".into()),
         line if line.contains(['\r', '\n']) => Err("it has more than one line".into()),
@@ -48,11 +47,19 @@ mod tests {
             (&b""[..], "empty"),
             (b"\xef\xbb\xbf\r\n", "empty"),
             (b"hunter2\nuser\n", "more than one line"),
-            (b"\xff\xfeh\0u\0", "UTF-8"),
+            (b"\xff\xfeh\0u", "UTF-8"),
+            (b"caf\xe9\n", "UTF-8"),
             (b"h\0u\0", "UTF-8"),
             (&[b'x'; MAX_BYTES + 1], "longer than"),
         ] {
             assert!(parse(bytes).is_err_and(|error| error.contains(cause)), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_password_is_the_same_in_each_saved_form_of_its_file() {
+        for bytes in redisraft_text::file::saved_forms(" é #1 \n") {
+            assert_eq!(parse(&bytes).as_deref(), Ok(" é #1 "), "{bytes:?}");
         }
     }
 

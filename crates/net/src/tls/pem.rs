@@ -1,4 +1,4 @@
-//! Reads PEM files in the forms that OpenSSL, and so the server, takes: with byte order marks, and with OpenSSL's own
+//! Reads PEM files in all forms that OpenSSL, and so the server, takes: with byte order marks, and with OpenSSL's own
 //! labels for certificates.
 
 use super::trust;
@@ -33,13 +33,37 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err(Error::Io(std::io::Error::other("the file is in UTF-16: save it as UTF-8")));
-    }
+    // OpenSSL skips any bytes between the sections, such as a comment in Latin-1. Within a section, a replaced byte is
+    // an error of base64.
+    let text = redisraft_text::file::text(&bytes).unwrap_or_else(|error| error.lossy);
     // Files that were joined into a chain have a mark each.
-    let mut text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+    let mut text = text.replace('\u{feff}', "");
     for label in [" TRUSTED CERTIFICATE-----", " X509 CERTIFICATE-----"] {
         text = text.replace(label, " CERTIFICATE-----");
     }
     Ok(text.into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_and_its_key_are_read_from_each_saved_form_of_their_file() {
+        let made = rcgen::generate_simple_self_signed(["a".into()]).unwrap();
+        let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let mut forms = redisraft_text::file::saved_forms(&format!("{certificate}{key}"));
+        forms.push(format!("\u{feff}{certificate}\u{feff}{key}").into());
+        forms.push([b"friendlyName: caf\xe9\n", certificate.as_bytes(), key.as_bytes()].concat());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in forms {
+            std::fs::write(&file, &bytes).unwrap();
+            assert_eq!(certificates(file.path()).unwrap()[0].der, *made.cert.der(), "{bytes:?}");
+            assert_eq!(private_key(file.path()).unwrap().secret_der(), made.signing_key.serialize_der());
+        }
+        let mut damaged = certificate.into_bytes();
+        damaged[40] = 0xe9;
+        std::fs::write(&file, damaged).unwrap();
+        assert!(certificates(file.path()).is_err());
+    }
 }
