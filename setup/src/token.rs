@@ -3,7 +3,7 @@
 //! A token is a prefix that names its kind, and then base64url of a RESP array and that array's CRC-32. The array has
 //! the version, the cluster's name, its seeds, four fields that depend on the kind, and the trusted certificates.
 
-use std::io::{IsTerminal, Read};
+use std::io::{ErrorKind, IsTerminal, Read};
 use std::path::Path;
 
 use base64::Engine;
@@ -104,17 +104,21 @@ impl Token {
         let given = words.join(" ");
         let text = match given.as_str() {
             "" | "-" => read_stdin().map_err(|error| format!("cannot read the token from stdin: {error}"))?,
-            text if text.contains(NODE_PREFIX) || text.contains(GATEWAY_PREFIX) => {
-                // The name of a file may look like the start of a token.
-                read_file(Path::new(text)).unwrap_or(given)
-            }
-            // The word is not shown, because it may be a part of a token.
-            name => read_file(Path::new(name)).map_err(|error| {
-                format!(
-                    "the argument is no token, which starts with {NODE_PREFIX} or {GATEWAY_PREFIX}, and no file \
-                     ({error}). `redis-raft token` on a node prints the token"
-                )
-            })?,
+            name => match read_file(Path::new(name)) {
+                Ok(text) => text,
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    return Err(format!("cannot read {name}: {error}"));
+                }
+                // The name of a file may look like the start of a token, so the file is tried first.
+                Err(_) if name.contains(NODE_PREFIX) || name.contains(GATEWAY_PREFIX) => given,
+                // The word is not shown, because it may be a part of a token.
+                Err(error) => {
+                    return Err(format!(
+                        "the argument is no token, which starts with {NODE_PREFIX} or {GATEWAY_PREFIX}, and no file \
+                         ({error}). `redis-raft token` on a node prints the token"
+                    ));
+                }
+            },
         };
         Token::parse(&text)
     }
@@ -196,9 +200,7 @@ fn read_file(path: &Path) -> std::io::Result<String> {
 fn read_text(source: impl Read) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     source.take(MAX_INPUT_BYTES).read_to_end(&mut bytes)?;
-    // A token is ASCII, so this also reads the UTF-16 that PowerShell writes.
-    bytes.retain(|byte| *byte != 0);
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(redisraft_text::file::text(&bytes)?)
 }
 
 #[cfg(test)]
@@ -236,6 +238,18 @@ mod tests {
         }
         let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(Token::parse(&read_text(utf16.as_slice()).unwrap()), Ok(token));
+    }
+
+    #[test]
+    fn a_token_is_read_from_each_saved_form_of_its_file_and_a_file_that_is_no_text_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let words = [file.path().display().to_string()];
+        for bytes in redisraft_text::file::saved_forms(&(node_token().encode() + "\n")) {
+            std::fs::write(&file, &bytes).unwrap();
+            assert_eq!(NodeToken::read(&words), Ok(node_token()), "{bytes:?}");
+        }
+        std::fs::write(&file, b"r\0a\0f\0t\0").unwrap();
+        assert!(NodeToken::read(&words).unwrap_err().contains(&format!("{}: it is not text", words[0])));
     }
 
     #[test]

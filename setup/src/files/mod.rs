@@ -10,6 +10,6 @@ use std::path::Path;
 use crate::Result;
 
 pub fn read(path: &Path) -> Result<String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    String::from_utf8(bytes).map_err(|error| format!("{} is not UTF-8: {error}", path.display()))
+    let text = std::fs::read(path).and_then(|bytes| Ok(redisraft_text::file::text(&bytes)?));
+    text.map_err(|error| format!("cannot read {}: {error}", path.display()))
 }

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use redisraft_model::settings::password_file;
+
 use super::config::{Config, quoted, with_setting};
 use super::plan::{Access, Plan};
 use super::read;
@@ -66,7 +68,7 @@ impl Node {
         let needed = |name| config.value(name).ok_or_else(|| format!("{} has no {name}", path.display()));
         let is_on = |name| config.value(name).is_some_and(|value| value.eq_ignore_ascii_case("yes"));
         let password = match config.value("raft.cluster-password-file").filter(|file| !file.is_empty()) {
-            Some(file) => read(Path::new(&file))?.trim_start_matches('\u{feff}').lines().take(1).collect(),
+            Some(file) => password_file::read(&file)?,
             None => needed("raft.cluster-password")?,
         };
         let user = config.value("raft.cluster-user").unwrap_or("default".into());
@@ -324,5 +326,33 @@ mod tests {
             (config.values("loadmodule"), config.values("port")),
             (vec!["/module.so".into()], vec!["0".into()])
         );
+    }
+
+    #[test]
+    fn the_password_and_the_authority_are_read_from_each_saved_form_of_their_files() {
+        let home = tempfile::tempdir().unwrap();
+        let layout = Layout::find(Some(home.path()), None).unwrap();
+        let (node, mut plan) = (node("shop", "é #1"), Plan::new(&layout));
+        plan_directories(&mut plan, &layout);
+        node.plan(&mut plan, &layout, Path::new("/module.so"), &[[10, 0, 0, 2].into()]).unwrap();
+        plan.carry_out().unwrap();
+        let (password, config) = (home.path().join("password"), read(&layout.node_config).unwrap());
+        let config = with_setting(&config, "raft.cluster-password", "\"\"");
+        let config = with_setting(&config, "raft.cluster-password-file", &quoted(&password));
+        std::fs::write(&layout.node_config, config).unwrap();
+        std::fs::write(&password, "é #1\n").unwrap();
+
+        for path in [password.clone(), authorities_file(&layout), authority_key_file(&layout)] {
+            let clean = read(&path).unwrap();
+            std::fs::write(&path, b"caf\xe9\n").unwrap();
+            let error = Node::require(&layout).err().unwrap();
+            assert!(error.contains(&format!("{}: it is not text", path.display())), "{error}");
+            for bytes in redisraft_text::file::saved_forms(&clean) {
+                std::fs::write(&path, &bytes).unwrap();
+                assert_eq!(Node::require(&layout).unwrap().cluster, node.cluster, "{bytes:?}");
+            }
+        }
+        std::fs::write(&password, "é #1\nmore\n").unwrap();
+        assert!(Node::require(&layout).is_err_and(|error| error.contains("more than one line")));
     }
 }
