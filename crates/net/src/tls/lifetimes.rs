@@ -5,9 +5,8 @@
 
 use super::config::listed_authorities;
 use super::{TlsFiles, pem};
-use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, UtcTime};
-use der::{Decode, Reader, SliceReader, Tag, Tagged};
 use std::path::Path;
+use x509_parser::prelude::{FromDer, X509Certificate, X509Error};
 
 /// The first and the last second of a certificate, since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +39,11 @@ impl Lifetimes {
             let mut signed = &leaf;
             // The bound ends a circle of signatures.
             for _ in 0..chain.len() + authorities.len() {
-                if signed.subject == signed.issuer {
+                if signed.has_issuer(signed) {
                     break;
                 } else if let Some(authority) = signed.issuer_among(&authorities, now) {
                     lifetimes.authorities.push(authority.lifetime);
-                    used.push(authority.key.to_vec());
+                    used.push(authority.key().to_vec());
                     signed = authority;
                 } else if let Some(intermediate) = signed.issuer_among(&chain, now) {
                     lifetimes.chain.push(intermediate.lifetime);
@@ -56,63 +55,46 @@ impl Lifetimes {
         let (own, client) =
             (follow(&files.certificate), files.caller.as_ref().and_then(|(path, _)| follow(path)));
         let others =
-            authorities.iter().filter(|it| !used.iter().any(|key| key == it.key)).map(|it| it.lifetime);
+            authorities.iter().filter(|it| !used.iter().any(|key| key == it.key())).map(|it| it.lifetime);
         Lifetimes { own, client, other_authorities: others.collect(), ..lifetimes }
     }
 }
 
-/// The parts of a certificate (RFC 5280, 4.1) that tell who has signed it, and for how long.
 struct Parsed<'d> {
-    signed_bytes: &'d [u8],
-    signature: &'d [u8],
-    issuer: &'d [u8],
-    subject: &'d [u8],
-    key: &'d [u8],
+    certificate: X509Certificate<'d>,
     lifetime: Lifetime,
 }
 
 impl<'d> Parsed<'d> {
-    fn of(der: &'d [u8]) -> der::Result<Parsed<'d>> {
-        let inside = |sequence: AnyRef<'d>| SliceReader::new(sequence.value());
-        let mut certificate = inside(AnyRef::from_der(der)?)?;
-        let (signed_bytes, _algorithm) = (certificate.tlv_bytes()?, certificate.tlv_bytes()?);
-        let signature = certificate.decode::<BitStringRef>()?.raw_bytes();
-        let mut fields = inside(AnyRef::from_der(signed_bytes)?)?;
-        if Tag::peek(&fields)?.is_context_specific() {
-            fields.tlv_bytes()?; // the version
-        }
-        let (_serial, _algorithm, issuer) = (fields.tlv_bytes()?, fields.tlv_bytes()?, fields.tlv_bytes()?);
-        let mut validity = inside(fields.decode()?)?;
-        // The library reads no date before 1970.
-        let lifetime =
-            Lifetime { start: time(validity.decode()?).unwrap_or(0), end: time(validity.decode()?)? };
-        let subject = fields.tlv_bytes()?;
-        let mut key_info = inside(fields.decode()?)?;
-        let (_algorithm, key) = (key_info.tlv_bytes()?, key_info.decode::<BitStringRef>()?.raw_bytes());
-        Ok(Parsed { signed_bytes, signature, issuer, subject, key, lifetime })
+    fn of(der: &'d [u8]) -> Result<Parsed<'d>, X509Error> {
+        let (_, certificate) = X509Certificate::from_der(der)?;
+        let validity = certificate.validity();
+        let [start, end] =
+            [validity.not_before, validity.not_after].map(|it| it.timestamp().try_into().unwrap_or(0));
+        Ok(Parsed { certificate, lifetime: Lifetime { start, end } })
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.certificate.public_key().subject_public_key.data
+    }
+
+    fn has_issuer(&self, other: &Parsed) -> bool {
+        self.certificate.issuer().as_raw() == other.certificate.subject().as_raw()
     }
 
     /// A renewed authority may have the name of the former one, so the signature decides where it can be checked.
     fn issuer_among<'c>(&self, candidates: &'c [Parsed<'d>], now: u64) -> Option<&'c Parsed<'d>> {
         let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
+        let (signed, signature) =
+            (self.certificate.tbs_certificate.as_ref(), &self.certificate.signature_value.data);
         let has_signed = |it: &Parsed| {
-            algorithms
-                .iter()
-                .any(|one| one.verify_signature(it.key, self.signed_bytes, self.signature).is_ok())
+            algorithms.iter().any(|one| one.verify_signature(it.key(), signed, signature).is_ok())
         };
-        let named = candidates.iter().filter(|it| it.subject == self.issuer);
+        let named = candidates.iter().filter(|it| self.has_issuer(it));
         named.max_by_key(|it| {
             (has_signed(it), (it.lifetime.start..=it.lifetime.end).contains(&now), it.lifetime.end)
         })
     }
-}
-
-fn time(time: AnyRef) -> der::Result<u64> {
-    let since_1970 = match time.tag() {
-        Tag::UtcTime => time.decode_as::<UtcTime>()?.to_unix_duration(),
-        _ => time.decode_as::<GeneralizedTime>()?.to_unix_duration(),
-    };
-    Ok(since_1970.as_secs())
 }
 
 #[cfg(test)]
