@@ -1,5 +1,5 @@
 //! Parses the replies of servers, seeds and the kernel: `INFO`, `CLIENT LIST`, `CLUSTER NODES`, `DEBUG DIGEST`,
-//! capabilities, and tables of `/proc`.
+//! capabilities, and the files of control groups.
 
 use crate::Seeds;
 use crate::input::Input;
@@ -16,12 +16,8 @@ use redisraft_model::dataset::digest;
 use redisraft_model::server::capabilities::Capabilities;
 use redisraft_model::server::version::Server;
 use redisraft_model::status::{State, Status};
-use redisraft_net::fuzz::is_listener;
 use redisraft_resp::{info_field, parse_reply};
-
-#[path = "../../raftlog-tool/src/holder.rs"]
-#[allow(dead_code)]
-mod holder;
+use std::path::Path;
 
 /// A form, and then a text or replies.
 pub fn check(data: &[u8]) {
@@ -39,7 +35,7 @@ pub fn check(data: &[u8]) {
             takeover(&text);
         }
         3 => dataset_digest(&text),
-        4 => kernel_tables(&text),
+        4 => control_groups(&text),
         _ => capabilities(input.rest()),
     });
 }
@@ -131,13 +127,13 @@ fn dataset_digest(text: &str) {
     assert_eq!(shown, is_digest.then(|| text.to_ascii_lowercase()));
 }
 
-/// What is found stands in the table.
-fn kernel_tables(text: &str) {
-    assert!(!is_listener(text, 0x1f90) || text.contains("0A") && text.to_ascii_uppercase().contains("1F90"));
-    assert!(Memory::read(&|_| Some(text.into())).is_none() || text.contains("MemAvailable:"));
-    if let Some(process) = holder::find_in(text, 0xfd01, 12) {
-        assert!(["WRITE", "fd:01:12", &process.to_string()].iter().all(|word| text.contains(word)));
-    }
+/// The text stands for each file of the control groups. The crate `procfs` parses the tables of the host and the process.
+fn control_groups(text: &str) {
+    let files = |path: &Path| match path.ends_with("meminfo") || path.ends_with("status") {
+        true => std::fs::read_to_string(path).ok(),
+        false => Some(text.into()),
+    };
+    assert!(Memory::read(&files).is_some(), "no text of a control group hides the host's memory");
 }
 
 /// The replies of two servers to the questions of a joiner.
@@ -179,11 +175,8 @@ pub fn seeds() -> Seeds {
         ("phase", "\x02LOGGING|7"),
         ("standing", "\x02name:a\nfounds:no\nprocess:1\nterms:a:1/1\npledge:a:1\nstage:member\ndetail:id\n"),
         ("digest", "\x030123456789abcdefABCD0123456789abcdefABCD"),
-        ("sockets", "\x04sl\n0: 00000000:1F90 00000000:1F91 01 0:0 0:0 0 0 0 4711 1"),
-        ("listener", "\x040: 0100007F:1F90 00000000:0000 0A 0:0"),
-        ("locks", "\x041: FLOCK  ADVISORY  WRITE 4711 fd:01:12 0 EOF"),
-        ("memory", "\x04MemAvailable: 9 kB\nRssAnon: 4 kB\nVmPTE: 1 kB\n0::/group"),
-        ("found-deep-group", &format!("\x04MemAvailable: 9 kB\n0::{}", "/g".repeat(1500))),
+        ("memory", "\x040::/group"),
+        ("found-deep-group", &format!("\x040::{}", "/g".repeat(1500))),
         ("capabilities", &format!("\x05{}{}", replies(1), replies(2))),
     ];
     seeds.map(|(name, text)| (name, text.into())).into()

@@ -5,6 +5,9 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use nix::sys::stat::makedev;
+use procfs::{FromRead, LockKind, LockType, Locks};
+
 /// The kernel returns its table of locks in parts of at most a page. If another lock is released between two parts, a
 /// line can be skipped. So the table is read with a large buffer, and up to this many times.
 const READINGS: usize = 5;
@@ -20,18 +23,15 @@ pub fn find(directory: &Path) -> Option<u32> {
     })
 }
 
-/// Lines such as `1: FLOCK  ADVISORY  WRITE 4711 fd:01:123456 0 EOF`: device numbers in hex.
-pub fn find_in(table: &str, device: u64, inode: u64) -> Option<u32> {
-    let major = (device >> 8 & 0xfff) | (device >> 32 & !0xfff);
-    let minor = (device & 0xff) | (device >> 12 & !0xff & 0xffff_ffff);
-    let file = format!("{major:02x}:{minor:02x}:{inode}");
-    table.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        match fields[..] {
-            [_, "FLOCK", _, "WRITE", pid, place, ..] if place == file => pid.parse().ok(),
-            _ => None,
-        }
-    })
+/// Each line is parsed by itself, so that a lock of an unknown form hides no other. An arrow marks a process that waits.
+fn find_in(table: &str, device: u64, inode: u64) -> Option<u32> {
+    let held = table.lines().filter(|line| !line.contains("->"));
+    let mut locks = held.filter_map(|line| Locks::from_read(line.as_bytes()).ok()?.0.pop());
+    let lock = locks.find(|lock| {
+        matches!((&lock.lock_type, &lock.kind), (LockType::FLock, LockKind::Write))
+            && (makedev(lock.devmaj.into(), lock.devmin.into()), lock.inode) == (device, inode)
+    })?;
+    lock.pid?.try_into().ok()
 }
 
 #[cfg(test)]

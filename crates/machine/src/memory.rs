@@ -2,6 +2,8 @@
 //!
 //! Control groups are looked for at their usual mounts, below `/sys/fs/cgroup`. Their cached files count as free.
 
+use procfs::process::Status;
+use procfs::{FromRead, Meminfo, ProcessCGroup, ProcessCGroups};
 use std::path::{Path, PathBuf};
 
 /// What sets the bound.
@@ -58,23 +60,34 @@ const HIERARCHIES: [Hierarchy; 2] = [
 /// Gives the text of a file, if it can be read.
 pub type Files<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
+/// Parses a file of `/proc`.
+fn table<T: FromRead>(files: Files, path: &str) -> Option<T> {
+    T::from_read(files(path.as_ref())?.as_bytes()).ok()
+}
+
+/// The size of this process's page tables, which a fork copies.
+pub fn page_table_bytes() -> Option<u64> {
+    Some(Status::from_file("/proc/self/status").ok()?.vmpte? * 1024)
+}
+
 impl Memory {
     /// Returns `None` if `/proc` does not tell.
     pub fn read(files: Files) -> Option<Memory> {
-        let (host, process) = (files("/proc/meminfo".as_ref())?, files("/proc/self/status".as_ref())?);
-        let bytes = |table: &str, name: &str| Some(number_after(table, name)?.saturating_mul(1024));
+        let (host, process): (Meminfo, Status) =
+            (table(files, "/proc/meminfo")?, table(files, "/proc/self/status")?);
+        let bytes = |kilobytes: Option<u64>| Some(kilobytes?.saturating_mul(1024));
         let commit = || {
             files("/proc/sys/vm/overcommit_memory".as_ref()).filter(|mode| mode.trim() == "2")?;
-            let free_bytes = bytes(&host, "CommitLimit:")?.saturating_sub(bytes(&host, "Committed_AS:")?);
-            Some(Commit { free_bytes, mapped_bytes: bytes(&process, "VmData:")? })
+            let free_bytes = host.commit_limit?.saturating_sub(host.committed_as);
+            Some(Commit { free_bytes, mapped_bytes: bytes(process.vmdata)? })
         };
-        let of_host = bytes(&host, "MemAvailable:")?;
+        let of_host = host.mem_available?;
         let of_groups = HIERARCHIES.iter().filter_map(|hierarchy| hierarchy.free_bytes(files)).min();
         let (free_bytes, bound) = match of_groups {
             Some(free_bytes) if free_bytes < of_host => (free_bytes, Bound::ControlGroup),
             _ => (of_host, Bound::Host),
         };
-        let (resident_bytes, page_table_bytes) = (bytes(&process, "RssAnon:")?, bytes(&process, "VmPTE:")?);
+        let (resident_bytes, page_table_bytes) = (bytes(process.rssanon)?, bytes(process.vmpte)?);
         Some(Memory { free_bytes, bound, resident_bytes, page_table_bytes, commit: commit() })
     }
 }
@@ -101,13 +114,15 @@ pub(super) fn control_groups(
     controller: &str,
     mount: &'static str,
 ) -> impl Iterator<Item = PathBuf> + use<> {
-    let memberships = files("/proc/self/cgroup".as_ref()).unwrap_or_default();
-    let path = memberships.lines().find_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-        controllers.split(',').any(|name| name == controller).then_some(Path::new(path))
-    });
+    // Version 2 lists no controllers.
+    let is_wanted = |group: &ProcessCGroup| match controller {
+        "" => group.controllers.is_empty(),
+        _ => group.controllers.iter().any(|name| name == controller),
+    };
+    let groups = table::<ProcessCGroups>(files, "/proc/self/cgroup").into_iter().flatten();
+    let path = groups.filter(is_wanted).find_map(|group| group.pathname.strip_prefix('/').map(PathBuf::from));
     let parent = |group: &PathBuf| group.parent().map(Path::to_owned);
-    std::iter::successors(path.map(Path::to_owned), parent).map(move |group| Path::new(mount).join(group))
+    std::iter::successors(path, parent).map(move |group| Path::new(mount).join(group))
 }
 
 /// The second word of the line whose first word is `name`.
@@ -129,8 +144,12 @@ mod tests {
     ];
 
     fn read(files: &[(&str, &str)]) -> Memory {
-        let file = |path: &Path| HOST.iter().chain(files).find(|it| Path::new(it.0) == path);
-        Memory::read(&|path| file(path).map(|it| it.1.into())).expect("the host's files")
+        let find =
+            |files: &[(&str, &str)], path: &Path| Some(files.iter().find(|it| path == it.0)?.1.to_owned());
+        // The parser needs whole tables. The lines of `HOST` come last, and so replace those of this machine.
+        let of_host =
+            |path: &Path| find(&HOST, path).map(|lines| std::fs::read_to_string(path).unwrap() + &lines);
+        Memory::read(&|path| of_host(path).or_else(|| find(files, path))).expect("the host's files")
     }
 
     fn free(files: &[(&str, &str)]) -> (u64, Bound) {

@@ -11,6 +11,7 @@ pub struct Segments {
 impl Segments {
     /// Returns how many segments were sent for the first time since the last call, and how many were retransmitted.
     pub fn take(&mut self, files: Files) -> Option<(u64, u64)> {
+        // The parser of `procfs` demands the counters of UDP-Lite, which newer kernels do not have.
         let text = files("/proc/self/net/snmp".as_ref())?;
         let mut lines = text.lines().filter(|line| line.starts_with("Tcp:"));
         let (names, values) = (lines.next()?, lines.next()?);
@@ -21,5 +22,17 @@ impl Segments {
         let (sent, resent) = (counter("OutSegs")?, counter("RetransSegs")?);
         let (former_sent, former_resent) = self.seen.replace((sent, resent))?;
         sent.checked_sub(former_sent).zip(resent.checked_sub(former_resent))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn this_kernel_tells_its_segments_from_the_second_call_on() {
+        let mut segments = Segments::default();
+        let mut take = || segments.take(&|path| std::fs::read_to_string(path).ok());
+        assert!(take().is_none() && take().is_some());
     }
 }

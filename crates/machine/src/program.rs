@@ -1,5 +1,7 @@
 //! Finds the program of this server, so that it can be started a second time.
 
+use procfs::FromRead;
+use procfs::process::{MMapPath, MemoryMaps};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -25,15 +27,16 @@ impl BehindLoader {
 }
 
 /// The server has overwritten the loader's arguments with its title, so only its mappings name the files.
-fn behind_loader<'m>(maps: &'m str, executed: &Path, address: usize) -> Option<BehindLoader> {
-    let mapping = |line: &'m str| {
-        let (start, end) = line.split(' ').next()?.split_once('-')?;
-        let [start, end] = [start, end].map(|number| usize::from_str_radix(number, 16).ok());
-        Some((start?..end?, Path::new(&line[line.find('/')?..])))
+fn behind_loader(maps: &str, executed: &Path, address: usize) -> Option<BehindLoader> {
+    let maps = MemoryMaps::from_read(maps.as_bytes()).ok()?;
+    let files = || {
+        maps.iter().filter_map(|map| match &map.pathname {
+            MMapPath::Path(file) => Some((map.address.0..map.address.1, file.as_path())),
+            _ => None,
+        })
     };
-    let files = || maps.lines().filter_map(mapping);
     let (_, program) =
-        files().find(|(range, _)| range.contains(&address)).filter(|(_, file)| *file != executed)?;
+        files().find(|(range, _)| range.contains(&(address as u64))).filter(|(_, file)| *file != executed)?;
     let is_library =
         |file: &&Path| file.file_name().is_some_and(|name| name.to_string_lossy().contains(".so."));
     // The loader's own directory comes first: it has the C library that goes with it.
@@ -47,6 +50,13 @@ fn behind_loader<'m>(maps: &'m str, executed: &Path, address: usize) -> Option<B
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_mappings_of_this_kernel_name_the_running_program() {
+        let (maps, code) = (fs::read_to_string("/proc/self/maps").unwrap(), BehindLoader::find as *const ());
+        let found = behind_loader(&maps, Path::new("/lib/loader"), code.addr()).unwrap();
+        assert_eq!(found.program, std::env::current_exe().unwrap());
+    }
 
     #[test]
     fn a_server_that_a_loader_has_started_is_found_by_its_code() {

@@ -2,6 +2,8 @@
 //! in the thread's own waits, and a container at its CPU limit in the counters of its control group.
 
 use crate::memory::{Files, control_groups, number_after};
+use procfs::FromRead;
+use procfs::process::Schedstat;
 use redisraft_model::bridge::meters::Reading;
 
 #[derive(Default)]
@@ -14,9 +16,8 @@ impl RunQueue {
     /// The waits since the last call. The kernel reports only totals, so the mean is used as the longest wait. Returns
     /// `None` on a kernel without these statistics.
     pub fn take(&mut self) -> Option<Reading> {
-        let text = std::fs::read_to_string("/proc/self/schedstat").ok()?;
-        let mut numbers = text.split_whitespace().skip(1).map(|word| word.parse::<u64>().ok());
-        let (wait_ns, count) = (numbers.next()??, numbers.next()??);
+        let Schedstat { run_delay: wait_ns, pcount: count, .. } =
+            Schedstat::from_file("/proc/self/schedstat").ok()?;
         let (former_ns, former_count) = self.seen.replace((wait_ns, count))?;
         let (total_us, count) = (wait_ns.checked_sub(former_ns)? / 1000, count.checked_sub(former_count)?);
         Some(Reading { count, total_us, longest_us: total_us.checked_div(count)? })

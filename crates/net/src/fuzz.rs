@@ -9,7 +9,6 @@ use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::time::Instant;
 
-pub use crate::port_holder::is_listener;
 pub use crate::tls::trust;
 
 /// The incarnation of both sides.

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use procfs::{Current, Meminfo};
+
 use super::layout::Layout;
 use crate::note;
 
@@ -29,11 +31,10 @@ pub fn propose_maxmemory(layout: &Layout) {
 
 /// The machine's memory in bytes, or the limit of a container.
 fn memory() -> Option<u64> {
-    let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let kilobytes: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
+    let total = Meminfo::current().ok()?.mem_total;
     let limit =
         fs::read_to_string("/sys/fs/cgroup/memory.max").ok().and_then(|text| text.trim().parse().ok());
-    Some((kilobytes * 1024).min(limit.unwrap_or(u64::MAX)))
+    Some(total.min(limit.unwrap_or(u64::MAX)))
 }
 
 /// A node needs twice its dataset and 1 GB, as `docs/sizing.md` says. A small machine gets a quarter of its memory.

@@ -7,6 +7,7 @@
 //! server reaches the command that forks.
 
 use nix::errno::Errno;
+use redisraft_machine::memory::page_table_bytes;
 use redisraft_model::bridge::{Bridge, ToNode};
 use redisraft_model::time::clock;
 use std::cell::Cell;
@@ -54,10 +55,4 @@ extern "C" fn after() {
         bridge.tell_raft(ToNode::Forked { took_us });
     }
     Errno::set_raw(errno);
-}
-
-fn page_table_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmPTE:")?.strip_suffix("kB"))?;
-    Some(kilobytes.trim().parse::<u64>().ok()? * 1024)
 }
