@@ -36,6 +36,9 @@ const ARROWS: &[(&str, &[&str])] = &[
 /// The folders of `crates/frontend/src/` that know nothing of clients. Each may name only those before it.
 const FRONTEND_LAYERS: [&str; 2] = ["replay", "keyspace"];
 
+/// The files of `crates/backup/src/` that all others use. Each may name only those before it.
+const BACKUP_LAYERS: [&str; 2] = ["clock", "error"];
+
 /// What the peers exchange. It names neither the node nor one of its components.
 const NODE_LAYERS: [&str; 2] = ["limits", "frames"];
 
@@ -282,6 +285,11 @@ fn imports_inside_the_storage_point_one_way() {
         assert!(!text.contains("crate::snapshot"), "{path}: the log may not name snapshots");
     }
     check_layers("crates/storage/src/log", &LOG_LAYERS, &LOG_COMMON);
+}
+
+#[test]
+fn the_errors_of_backups_lie_below_their_folders() {
+    check_layers("crates/backup/src", &BACKUP_LAYERS, &[]);
 }
 
 #[test]

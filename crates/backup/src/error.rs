@@ -1,8 +1,8 @@
 //! The errors of backups. Each message names the file, or what is covered instead.
 
-use crate::clock::Span;
-use crate::gaps::Gap;
+use crate::clock::{Second, Span, utc};
 use redisraft_storage::snapshot::{NotLoaded, SnapshotError};
+use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -47,6 +47,43 @@ pub enum BackupError {
     /// More than one dataset could be meant. The text says how to choose.
     #[error("{0}")]
     Ambiguous(String),
+}
+
+/// Entries that no usable file holds, after a backup from which entries lead up to them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub folder: PathBuf,
+    /// The first run of missing entries. After a file that was cut, more may be missing.
+    pub missing: RangeInclusive<u64>,
+    /// The last covered time before them.
+    pub time: Option<Second>,
+    /// The entry of the backup with which restores are possible again, if there is one.
+    pub next_backup: Option<u64>,
+    /// The file that should have had the first missing entry, if it is there.
+    pub file: Option<PathBuf>,
+}
+
+impl Gap {
+    /// The last entry before the gap, which can be restored.
+    pub fn last_whole(&self) -> u64 {
+        self.missing.start() - 1
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (folder, from, to) = (self.folder.display(), self.missing.start(), self.missing.end());
+        match &self.file {
+            Some(file) => write!(f, "{} is cut or damaged at entry {from}", file.display())?,
+            None => write!(f, "{folder} lacks the entries {from} to {to}")?,
+        }
+        let time = self.time.map_or(String::new(), |time| format!(" ({})", utc(time)));
+        write!(f, ", so nothing after entry {}{time} can be restored", self.last_whole())?;
+        if let Some(index) = self.next_backup {
+            write!(f, " until the backup of entry {index}")?;
+        }
+        f.write_str("; add the files of the same folder of another node or copy")
+    }
 }
 
 fn covered(times: &[Span], entries: &[RangeInclusive<u64>]) -> String {

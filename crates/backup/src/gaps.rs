@@ -10,53 +10,14 @@
 //! A folder that ends with a gap and a dump looks like an interrupted copy. So does that of an idle node which has
 //! caught up from a snapshot. Such a node notes that the gap is its own.
 
-use crate::clock::{Second, utc};
 use crate::entries::Form;
-use crate::error::BackupError;
+use crate::error::{BackupError, Gap};
 use crate::folder::{Folder, Reach};
 use crate::log_file::LogFile;
 use crate::names::{EndNote, Name};
 use redisraft_storage::log::disk::Mode;
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-
-/// Entries that no usable file holds, after a backup from which entries lead up to them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gap {
-    pub folder: PathBuf,
-    /// The first run of missing entries. After a file that was cut, more may be missing.
-    pub missing: RangeInclusive<u64>,
-    /// The last covered time before them.
-    pub time: Option<Second>,
-    /// The entry of the backup with which restores are possible again, if there is one.
-    pub next_backup: Option<u64>,
-    /// The file that should have had the first missing entry, if it is there.
-    pub file: Option<PathBuf>,
-}
-
-impl Gap {
-    /// The last entry before the gap, which can be restored.
-    pub fn last_whole(&self) -> u64 {
-        self.missing.start() - 1
-    }
-}
-
-impl fmt::Display for Gap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (folder, from, to) = (self.folder.display(), self.missing.start(), self.missing.end());
-        match &self.file {
-            Some(file) => write!(f, "{} is cut or damaged at entry {from}", file.display())?,
-            None => write!(f, "{folder} lacks the entries {from} to {to}")?,
-        }
-        let time = self.time.map_or(String::new(), |time| format!(" ({})", utc(time)));
-        write!(f, ", so nothing after entry {}{time} can be restored", self.last_whole())?;
-        if let Some(index) = self.next_backup {
-            write!(f, " until the backup of entry {index}")?;
-        }
-        f.write_str("; add the files of the same folder of another node or copy")
-    }
-}
 
 impl Folder {
     /// The last entry that any file shows.

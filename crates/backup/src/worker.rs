@@ -11,9 +11,8 @@
 use crate::clock::{Second, utc};
 use crate::directory::{Directory, Mount};
 use crate::entries::HEADER_BYTES;
-use crate::error::BackupError;
+use crate::error::{BackupError, Gap};
 use crate::folder::{Folder, Reach};
-use crate::gaps::Gap;
 use crate::merge::Merger;
 use crate::retention::{Retention, remove_leftovers};
 use crate::room::{Need, Room, Space};
