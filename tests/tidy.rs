@@ -293,6 +293,16 @@ fn the_errors_of_backups_lie_below_their_folders() {
 }
 
 #[test]
+fn the_gate_lies_below_the_dispatch_of_commands() {
+    for (path, text) in files("crates/frontend/src/gate", &[".rs"]) {
+        let named = named_modules(&path.replace("crates/frontend/", ""), &text);
+        let above =
+            named.iter().find(|name| ["dispatch", "command_table", "clients"].contains(&name.as_str()));
+        assert_eq!(above, None, "{path}");
+    }
+}
+
+#[test]
 fn the_frames_lie_below_the_node() {
     check_layers("crates/node/src", &NODE_LAYERS, &[]);
 }

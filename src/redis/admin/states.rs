@@ -4,7 +4,7 @@ use crate::redis::admin::Admin;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx};
-use redisraft_frontend::dispatch::Admits;
+use redisraft_frontend::gate::Admits;
 use redisraft_frontend::keyspace::{LocalRedis, key_states};
 use redisraft_model::bridge::{Epoch, ToNode};
 use redisraft_model::dataset::failures::Report;

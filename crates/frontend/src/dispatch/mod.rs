@@ -42,29 +42,8 @@ pub mod wrapped;
 use crate::clients::Client;
 use crate::clients::pause::Ending;
 use crate::command_table::{Class, Known, Step};
+pub use crate::gate::Admits;
 use crate::gate::Shows;
-
-/// What the gate admits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admits {
-    /// This node does not lead.
-    Nothing,
-    /// It hands its leadership over. Clients are paused.
-    NothingNow,
-    /// No majority can write.
-    Reads,
-    All,
-}
-
-impl Admits {
-    pub fn leads(self) -> bool {
-        self != Admits::Nothing
-    }
-
-    pub fn is_open(self) -> bool {
-        matches!(self, Admits::Reads | Admits::All)
-    }
-}
 
 /// A fact about the server, the client or the words of the command. Some cost a call of the server, so they are asked
 /// for one by one.

@@ -65,7 +65,6 @@ pub mod fuzz {
     pub use super::proof::Proof;
 }
 
-use crate::dispatch::Admits;
 use bounds::Kept;
 use connection::{Connection, InDoubt};
 use messages::Messages;
@@ -76,6 +75,28 @@ use rustc_hash::FxHashMap;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
+
+/// What the gate admits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admits {
+    /// This node does not lead.
+    Nothing,
+    /// It hands its leadership over. Clients are paused.
+    NothingNow,
+    /// No majority can write.
+    Reads,
+    All,
+}
+
+impl Admits {
+    pub fn leads(self) -> bool {
+        self != Admits::Nothing
+    }
+
+    pub fn is_open(self) -> bool {
+        matches!(self, Admits::Reads | Admits::All)
+    }
+}
 
 /// A file descriptor.
 pub type Socket = i32;
