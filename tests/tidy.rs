@@ -17,9 +17,9 @@ const MAX_COLUMNS: usize = 120;
 const GROUND: [&str; 5] = ["consensus", "resp", "storage", "text", "threads"];
 /// The other crates in `crates/`, from the lowest up. Each may import those that it lists. The root crate may import all.
 const ARROWS: &[(&str, &[&str])] = &[
-    ("net", &[]),
     ("search", &[]),
-    ("model", &["net"]),
+    ("model", &[]),
+    ("net", &["model"]),
     ("gateway", &["net", "model"]),
     ("node", &["net", "model", "gateway"]),
     ("backup", &["model"]),
@@ -239,7 +239,12 @@ fn imports_point_one_way() {
             ARROWS.iter().find(|(name, _)| *name == room).unwrap_or_else(|| panic!("add {room} to ARROWS")).1
         });
         for line in text.lines().map(code) {
-            assert!(!hides_a_crate(line), "{path}: name the crate and the item where you use it: {line}");
+            // The plain data of the links is a part of the interface of `net`.
+            let is_of_links = room == Some("net") && line.starts_with("pub use redisraft_model::links::");
+            assert!(
+                is_of_links || !hides_a_crate(line),
+                "{path}: name the crate and the item where you use it: {line}"
+            );
             for other in words(line).filter_map(|word| word.strip_prefix("redisraft_")) {
                 let is_below =
                     allowed.is_some_and(|allowed| GROUND.contains(&other) || allowed.contains(&other));

@@ -305,7 +305,7 @@ pub fn on_settings(settings: &Settings) -> Result<(), String> {
     }
     if let Some(encryption) = encryption {
         state.admin.tls_enabled.set(settings.tls_enabled);
-        state.serving.bridge.tell_raft(ToLinks::Encrypt(encryption));
+        state.serving.bridge.tell_raft(ToLinks::Encrypt(encryption.pack()));
     }
     state.admin.seeds.start(state.serving.context, state.admin, settings);
     state.serving.bridge.tell_raft(ToRuntime::Configure(Arc::new(settings.clone())));

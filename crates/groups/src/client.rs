@@ -5,6 +5,7 @@ use crate::step::{Step, Word, slices};
 use crate::steps::recipient;
 use crate::workers::GroupWorkers;
 use redisraft_frontend::slots::Map;
+use redisraft_net::Encryption;
 use redisraft_net::client::{
     CallError, Cause, Client, ErrorCode, LeaderClient, Login, Retryability, Route, Timeouts, Transport,
     explain_login, moved_to,
@@ -129,8 +130,8 @@ impl Route for GroupRoute {
     }
 
     fn open(&self, node: &Candidate) -> Result<Box<dyn Transport>, CallError> {
-        let encryption =
-            self.workers.bridge.encryption().ok_or_else(|| CallError::transient("the node is stopping"))?;
+        let encryption = Encryption::of(&self.workers.bridge)
+            .ok_or_else(|| CallError::transient("the node is stopping"))?;
         let tls = match self.to {
             To::Own => encryption.tls().filter(|_| self.workers.server_in_tls),
             _ => encryption.required(),

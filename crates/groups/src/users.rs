@@ -4,6 +4,7 @@ use redisraft_frontend::shared_config::gossip::{Callee, NEW, OFF, Pulled, SAME, 
 use redisraft_model::bridge::{Answer, Bridge, RequestId};
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::UsersAndSettings;
+use redisraft_net::Encryption;
 use redisraft_net::client::{CallError, Client, ErrorCode, RetryPolicy, Retryability, SystemClock, retry};
 use redisraft_resp::Reply;
 use redisraft_storage::limits::MAX_SHARED_BYTES;
@@ -40,7 +41,7 @@ pub fn spawn<T: Send + 'static>(
 
 impl Caller {
     fn new(bridge: &Bridge, settings: &Settings, callee: Callee) -> Result<Caller, String> {
-        let tls = bridge.encryption().ok_or("this node is stopping")?.required().cloned();
+        let tls = Encryption::of(bridge).ok_or("this node is stopping")?.required().cloned();
         // The other leader may wait once for a slow member.
         let timeout = Duration::from_micros(2 * settings.server_timeout_us());
         Ok(Caller { client: Client { tls, credentials: settings.credentials()?, timeout }, callee })

@@ -14,6 +14,7 @@ use redisraft_model::cluster::address;
 use redisraft_model::settings::{SentinelClients, Settings};
 use redisraft_model::startup::setup::Setup;
 use redisraft_model::time::clock;
+use redisraft_net::Encryption;
 use redisraft_net::client::{CallError, Client};
 use redisraft_resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +81,7 @@ impl GroupWorkers {
 
     /// A client for other nodes, which logs in as `raft.cluster-user`.
     pub(super) fn client(&self, timeout: Duration) -> Result<Client, CallError> {
-        let encryption = self.bridge.encryption();
+        let encryption = Encryption::of(&self.bridge);
         let tls =
             encryption.ok_or_else(|| CallError::permanent("this node is stopping"))?.required().cloned();
         Ok(Client { tls, credentials: (self.settings)().credentials()?, timeout })

@@ -1,9 +1,10 @@
 //! The types that the raft thread, the main thread and their helpers exchange, and the formats that they share. Nothing
-//! here imports `node/`.
+//! here imports `node/` or `net/`.
 //!
 //! | folder | holds |
 //! |---|---|
 //! | `bridge/` | the channel between the main thread and the raft thread |
+//! | `links/` | the plain data of the links: identities, forwarded batches and their tags |
 //! | `cluster/` | the members, their roles and their addresses |
 //! | `status/` | the state of a node as plain data |
 //! | `settings/` | every setting of a node |
@@ -24,6 +25,7 @@ pub mod cluster;
 pub mod dataset;
 pub mod effects;
 pub mod limits;
+pub mod links;
 pub mod records;
 pub mod replies;
 pub mod server;

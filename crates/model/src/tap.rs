@@ -444,7 +444,7 @@ impl TapResponse {
             }
         }
         let is_valid =
-            lines.rest().is_empty() && redisraft_net::is_cluster_id(response.outline.cluster_id.as_bytes());
+            lines.rest().is_empty() && crate::links::is_cluster_id(response.outline.cluster_id.as_bytes());
         is_valid.then_some(response)
     }
 }

@@ -23,8 +23,9 @@
 
 use crate::tls::Binding;
 use hmac::{Hmac, KeyInit, Mac};
+pub use redisraft_model::links::{Incarnation, PeerIdentity, is_cluster_id};
 use redisraft_resp::encode_command;
-use redisraft_storage::limits::{CLUSTER_ID_BYTES, Secret};
+use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex, number};
 use sha2::Sha256;
 use std::io;
@@ -43,8 +44,6 @@ pub(super) const HELLO: &[u8] = b"HELLO-RAFT";
 pub(super) const AUTH: &[u8] = b"AUTH-RAFT";
 const NONCE_BYTES: usize = 16;
 
-/// A random number that tells one process from all others, also from those with the same node id.
-pub type Incarnation = u64;
 /// Stands for an incarnation that is not known. No process draws it.
 pub const NO_INCARNATION: Incarnation = 0;
 
@@ -53,42 +52,6 @@ pub const NO_INCARNATION: Incarnation = 0;
 pub struct Caller {
     pub id: u64,
     pub incarnation: Incarnation,
-}
-
-/// The identity of this node. The secret is created with the cluster and given only to its members.
-#[derive(Clone)]
-pub struct PeerIdentity {
-    /// `CLUSTER_ID_BYTES` ASCII characters.
-    pub cluster_id: String,
-    /// Never 0.
-    pub node_id: u64,
-    /// The secret with which this node proves itself.
-    pub secret: Secret,
-    /// A secret that it accepts as well, during a rotation.
-    pub other_secret: Option<Secret>,
-}
-
-impl std::fmt::Debug for PeerIdentity {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "node {} of cluster {} (secret not shown)", self.node_id, self.cluster_id)
-    }
-}
-
-impl PeerIdentity {
-    /// The secrets whose proofs count.
-    pub fn accepted(&self) -> impl Iterator<Item = Secret> {
-        [self.secret].into_iter().chain(self.other_secret)
-    }
-
-    /// Whether the cluster id and the node id are well formed.
-    pub(super) fn is_valid(&self) -> bool {
-        self.node_id != 0 && is_cluster_id(self.cluster_id.as_bytes())
-    }
-}
-
-/// Whether this has the form of a cluster's id.
-pub fn is_cluster_id(id: &[u8]) -> bool {
-    id.len() == CLUSTER_ID_BYTES && id.iter().all(u8::is_ascii_graphic)
 }
 
 pub(super) type Nonce = [u8; NONCE_BYTES];

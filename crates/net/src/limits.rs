@@ -1,5 +1,6 @@
 //! The bounds of the links. Those that other folders share are in `crates/model/src/limits.rs`.
 
+pub use redisraft_model::links::LONG_COMMAND_BYTES;
 use redisraft_resp::limits::{MAX_FRAME_BYTES, MAX_UNAUTHENTICATED_FRAME_BYTES};
 
 /// Most `-MOVED` answers that one request follows.
@@ -47,9 +48,6 @@ pub const MAX_FORWARDS_PER_TURN: usize = 64;
 /// Bytes of replies to forwarded commands that are read in one turn.
 pub const MAX_FORWARDED_BYTES_PER_TURN: u64 = 8 << 20;
 
-/// The raft thread, which sends the heartbeats, works on no more than this many bytes in one stretch. A command or frame that is
-/// longer is taken, checked and passed on as it comes.
-pub const LONG_COMMAND_BYTES: usize = 256 << 10;
 /// Most unauthenticated connections on the peer port.
 pub const MAX_UNAUTHENTICATED_LINKS: usize = 256;
 /// Most bytes queued to one peer. A single frame may exceed it when nothing else is queued.

@@ -12,7 +12,7 @@ mod session;
 
 use redisraft_model::bridge::{Bridge, ToRuntime};
 use redisraft_net::client::Client;
-use redisraft_net::{BlockingStream, listen};
+use redisraft_net::{BlockingStream, Encryption, listen};
 use redisraft_storage::log::disk::Disk;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -102,7 +102,7 @@ impl Port {
 
     fn serve(&self, replica: u64, socket: TcpStream, remote: SocketAddr) -> std::io::Result<()> {
         let encryption =
-            self.bridge.encryption().ok_or_else(|| std::io::Error::other("the node is stopping"))?;
+            Encryption::of(&self.bridge).ok_or_else(|| std::io::Error::other("the node is stopping"))?;
         let stream = BlockingStream::accept(socket, &encryption, HANDSHAKE_TIMEOUT)?;
         let tls = encryption.tls().filter(|_| self.server_in_tls).cloned();
         let user = Client { tls, credentials: None, timeout: HANDSHAKE_TIMEOUT };

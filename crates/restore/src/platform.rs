@@ -3,6 +3,7 @@
 use crate::history::CancelCheck;
 use crate::past::{self, Recipe};
 use redisraft_model::bridge::Bridge;
+use redisraft_net::Encryption;
 use redisraft_net::client::{CallError, Client, Clock, SystemClock, Transport};
 use redisraft_storage::log::disk::{Disk, SystemDisk};
 use std::io::{self, Read, Write};
@@ -82,7 +83,7 @@ impl Platform for System {
 
     fn connect(&self, address: Option<&str>) -> Result<Box<dyn Transport>, CallError> {
         let encryption =
-            self.bridge.encryption().ok_or_else(|| CallError::transient("the node is stopping"))?;
+            Encryption::of(&self.bridge).ok_or_else(|| CallError::transient("the node is stopping"))?;
         let (address, tls) = match address {
             None => (self.server.to_string(), encryption.tls().filter(|_| self.server_in_tls)),
             Some(address) => (address.into(), encryption.required()),

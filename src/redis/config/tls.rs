@@ -138,7 +138,7 @@ impl Renewal {
                 // If not, a setting has changed meanwhile and the files have already been reloaded.
                 if loaded.as_ref().is_some_and(|loaded| loaded.from == used) {
                     log::info!("links between nodes use the new certificates from now on");
-                    bridge.tell_raft(ToLinks::Encrypt(now.adopt(Some(tls), &mut loaded)));
+                    bridge.tell_raft(ToLinks::Encrypt(now.adopt(Some(tls), &mut loaded).pack()));
                 }
                 None
             }
@@ -177,7 +177,7 @@ pub fn reload(ctx: &Ctx, bridge: &Bridge, names: &[&CStr]) {
         note_for_clients(ctx);
     }
     match encryption(ctx, &module_settings::current()) {
-        Ok(encryption) => bridge.tell_raft(ToLinks::Encrypt(encryption)),
+        Ok(encryption) => bridge.tell_raft(ToLinks::Encrypt(encryption.pack())),
         Err(reason) => log::error!("links between nodes keep the certificates that they had: {reason}"),
     }
     certificates::review(bridge);

@@ -21,6 +21,7 @@ use crate::dataset::failures;
 use crate::dataset::rollback::{Key, KeyState, Unread};
 use crate::dataset::slices::{self, Order, Slice};
 use crate::effects::touched::{Touched, Words};
+use crate::links::{Forward, Forwarded, PackedEncryption, PeerIdentity};
 use crate::records::notifications::{Demand, SharedDemand};
 use crate::records::receipts::Logged;
 use crate::server::capabilities::Capabilities;
@@ -30,7 +31,6 @@ use crate::status::Status;
 pub use answer::Answer;
 use mailbox::Mailbox;
 use redisraft_consensus::{Index, NodeId, Position};
-use redisraft_net::{Encryption, Forward, Forwarded, PeerIdentity};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
@@ -277,11 +277,11 @@ pub enum ToRuntime {
 #[derive(Debug)]
 pub enum ToLinks {
     /// Use this encryption for new connections to peers.
-    Encrypt(Encryption),
+    Encrypt(PackedEncryption),
     /// A gateway proves this to the leader from now on.
     Prove(PeerIdentity),
     /// Send the current encryption to another thread.
-    TellEncryption(Sender<Encryption>),
+    TellEncryption(Sender<PackedEncryption>),
     /// Send a client's command to the leader's server. The reply is `Forwarded`.
     Forward(Forward),
     /// The address of the leader's server, or `None` while there is no leader.
@@ -631,7 +631,7 @@ impl Bridge {
     }
 
     /// Waits for the Raft thread. Returns `None` if the node is stopping.
-    pub fn encryption(&self) -> Option<Encryption> {
+    pub fn packed_encryption(&self) -> Option<PackedEncryption> {
         let (sender, receiver) = std::sync::mpsc::channel();
         self.tell_raft(ToLinks::TellEncryption(sender));
         receiver.recv().ok()

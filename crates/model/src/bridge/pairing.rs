@@ -1,8 +1,8 @@
 //! What the main thread needs for the rule of `consensus/pairing.rs`: as a follower's its endorsement, and as a leader's
 //! whose endorsements count.
 
+use crate::links::{Endorsement, Incarnation};
 use redisraft_consensus::Term;
-use redisraft_net::{Endorsement, Incarnation};
 use std::sync::{Mutex, MutexGuard};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@
 //! ```
 
 use super::receipts::{Logged, Scanner, Writer};
-use redisraft_net::BatchName;
+use crate::links::BatchName;
 use redisraft_resp::encode_command;
 use std::ffi::CStr;
 

@@ -12,7 +12,7 @@
 //! | `HdEL` | further fields have expired, under the event of the last `hDEL` |
 //! | `sREM`, `SrEM` | the same for the members of a set |
 
-use redisraft_net::limits::LONG_COMMAND_BYTES;
+use crate::links::LONG_COMMAND_BYTES;
 use redisraft_resp::{Effect, effects};
 use std::borrow::Cow;
 

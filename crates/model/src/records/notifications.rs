@@ -18,7 +18,7 @@
 //! ```
 
 use super::receipts::Writer;
-use redisraft_net::BatchName;
+use crate::links::BatchName;
 use std::ops::{BitAnd, BitOr};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 

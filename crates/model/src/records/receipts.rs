@@ -18,13 +18,13 @@
 //! * P11 An entry has the effects of whole turns with their receipts, or else a control record that says that its turn
 //!   is split. The entry that ends a split turn says so.
 
+use crate::links::hexadecimal;
 use bytes::Bytes;
 use redisraft_consensus::Term;
-use redisraft_net::hexadecimal;
 use redisraft_resp::{CommandWalk, Limits};
 use std::io::Write;
 
-use redisraft_net::BatchName;
+use crate::links::BatchName;
 
 const RECEIPTS: &[u8] = b"raft receipts ";
 const SPLIT: &[u8] = b"raft split ";
@@ -195,9 +195,9 @@ fn field<'w>(rest: &mut &'w [u8]) -> Option<&'w [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::links::LONG_COMMAND_BYTES;
+    use crate::links::Tag;
     use crate::records::timestamp::sample::entry;
-    use redisraft_net::Tag;
-    use redisraft_net::limits::LONG_COMMAND_BYTES;
 
     const OWN: BatchName = BatchName { origin: u64::MAX, client: 7, number: 300 };
 

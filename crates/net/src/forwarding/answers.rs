@@ -9,7 +9,7 @@
 //! Each of these errors ends with the nonce of the connection. An error without the nonce is an ordinary reply, such as
 //! a script may return.
 
-use super::tag::{BatchName, hexadecimal};
+use super::{BatchName, Harm, hexadecimal};
 use bytes::Bytes;
 
 /// The last bytes on the connection whose command has crashed or stalled the leader.
@@ -18,15 +18,6 @@ use bytes::Bytes;
 /// the records of TLS. They are not a valid start of a reply, and have no line end that could complete a reply. So
 /// every release sees a broken connection.
 const POISON_REPORT: [u8; 16] = *b"?raft-stopped-by";
-
-/// What a poison command has done to the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Harm {
-    /// The server has crashed or stalled in the command.
-    Stop,
-    /// The command has written more than an entry may hold, so the server must undo the command.
-    OversizedEffects,
-}
 
 /// The bit of a [`PoisonCommand`] that means [`Harm::OversizedEffects`].
 const OVERSIZED: u64 = 1 << 31;

@@ -6,22 +6,21 @@
 //! connection. The server keeps a queued transaction and watched keys for each connection.
 
 mod answers;
-mod endorsement;
 mod former_leaders;
 mod framing;
 mod names;
 mod proof;
 mod session;
-mod tag;
 mod window;
 
-pub use answers::{Aside, Harm, PoisonCommand};
-pub use endorsement::Endorsement;
+pub use answers::{Aside, PoisonCommand};
 pub use framing::{Bounds, Delimiter, Framing};
-pub use proof::{ForwardedSession, challenge, proof, proven_secret};
+pub use proof::{challenge, proof, proven_secret};
+pub use redisraft_model::links::{
+    BatchName, BatchOutcome, Endorsement, Forward, Forwarded, ForwardedSession,
+};
+pub use redisraft_model::links::{Harm, ReplySize, Tag, hexadecimal};
 pub use session::selected_database;
-pub use tag::{BatchName, Tag, hexadecimal};
-pub use window::ReplySize;
 
 use crate::limits::{
     MAX_FORWARDED_BYTES_PER_TURN, MAX_FORWARDS_OPENING, MAX_FORWARDS_PER_TURN, MIN_FORWARDS_OPENING,
@@ -30,7 +29,6 @@ use crate::reactor::{Class, Reactor, Readiness};
 use crate::resolve::{Lookup, Resolver};
 use crate::socket::Socket;
 use crate::{Event, PeerIdentity};
-use bytes::Bytes;
 use former_leaders::FormerLeaders;
 use mio::Token;
 use mio::net::TcpStream;
@@ -63,90 +61,6 @@ const MAX_BROKEN_HANDSHAKES: usize = MAX_FORWARDS_OPENING;
 /// meanwhile. A server accepts one TLS connection in each turn of its event loop, and a new attempt would go to the end
 /// of that queue.
 const MAX_EXTENSIONS: u8 = 3;
-
-/// A batch of commands for one connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forward {
-    pub client: u64,
-    /// The outcomes of the batch carry this number.
-    pub number: u64,
-    /// The node that is to execute the batch, and `host:port` of its server.
-    pub node: u64,
-    pub address: String,
-    pub forwarded_session: ForwardedSession,
-    /// At least one, each as RESP.
-    pub commands: Vec<Bytes>,
-    /// The batch continues a transaction, so a new connection cannot carry it.
-    pub continues: bool,
-    /// The word before the first command, for a server that gives receipts.
-    pub tag: Option<Tag>,
-}
-
-impl Forward {
-    /// A batch of one command that the sender makes itself, with the session [`ForwardedSession::publisher`].
-    pub fn of_publisher(
-        client: u64,
-        number: u64,
-        node: u64,
-        address: &str,
-        command: &'static [u8],
-    ) -> Forward {
-        Forward {
-            client,
-            number,
-            node,
-            address: address.into(),
-            forwarded_session: ForwardedSession::publisher(),
-            commands: vec![Bytes::from_static(command)],
-            continues: false,
-            tag: None,
-        }
-    }
-
-    pub fn is_shared(&self) -> bool {
-        self.tag.is_some_and(|tag| tag.is_shared)
-    }
-}
-
-/// A report on batch `number` of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forwarded {
-    pub client: u64,
-    pub number: u64,
-    pub outcome: BatchOutcome,
-}
-
-/// Every outcome from `CutShort` on is about all unanswered commands of the batch. Those from `Elsewhere` on end the
-/// connection, and each later batch on it gets such an outcome too.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BatchOutcome {
-    /// The server's replies to the next commands, as they came.
-    Replies(Vec<Bytes>),
-    /// The server's note on the first unanswered command.
-    Note(Vec<Bytes>),
-    /// No more is read until the main thread resumes the connection.
-    Paused { size: ReplySize },
-    /// The command at this position of the batch has harmed the server. Without a position, it may be any command of
-    /// the batch. The end of the connection is reported next.
-    Poisoned { position: Option<usize>, harm: Harm },
-    /// The batch's replies have become long, so the server has executed none of the unanswered commands. They may be
-    /// sent again at once.
-    CutShort,
-    /// The node does not lead, and has executed none of the commands. `stream_ids`: those of the first one, if it is an `XREAD`.
-    Elsewhere { stream_ids: Vec<Bytes> },
-    /// The node's settings do not allow forwarding in this session.
-    Declined,
-    /// The batch is shared, and the server cannot delimit its answers yet.
-    CannotShare,
-    /// The server has refused the connection with this error.
-    Refused(String),
-    /// No command was sent completely, for this reason.
-    NotSent(String),
-    /// The connection ended before the replies came. Any of the commands may have been executed.
-    Unknown(String),
-    /// As `Unknown`, but the batch had a tag, so the log will show the outcome. `nonce` is the connection's nonce.
-    InDoubt { nonce: Bytes },
-}
 
 /// Invariants: `clients` has the token of each connection that has a socket. A connection that has no command under way, or
 /// whose command was sent, is neither `opening` nor `queued`; every other one is one of them.

@@ -9,6 +9,7 @@
 //! asked. The proof is of no use on another connection, nor for another node: a process that has taken the port of a
 //! dead node cannot pass it on to the next leader.
 
+use super::ForwardedSession;
 use crate::PeerIdentity;
 use crate::handshake::fresh_nonce;
 use hmac::{Hmac, KeyInit, Mac};
@@ -16,41 +17,6 @@ use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex};
 use sha2::Sha256;
 use std::io;
-
-/// The state of a connection with which the leader executes forwarded commands.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct ForwardedSession {
-    pub user: Vec<u8>,
-    pub database: i32,
-    /// The client speaks RESP3.
-    pub resp3: bool,
-    /// The client has `CLIENT NO-TOUCH` on.
-    pub leaves_untouched: bool,
-}
-
-/// Cannot collide with an ACL user, because user names contain no space.
-const PUBLISHER: &[u8] = b"raft publisher";
-
-impl ForwardedSession {
-    /// The session that may only publish. A leader admits it without `follower-proxy`.
-    pub fn publisher() -> ForwardedSession {
-        ForwardedSession { user: PUBLISHER.to_vec(), database: 0, resp3: false, leaves_untouched: false }
-    }
-
-    /// The session that may only publish, and only where the leader's ACL allows `user` to publish.
-    pub fn publisher_for(user: &[u8]) -> ForwardedSession {
-        ForwardedSession { user: [PUBLISHER, b" ", user].concat(), ..ForwardedSession::publisher() }
-    }
-
-    pub fn is_publisher(&self) -> bool {
-        self.user.starts_with(PUBLISHER)
-    }
-
-    /// The ACL user whose rights count. `None` for [`ForwardedSession::publisher`].
-    pub fn acl_user(&self) -> Option<&[u8]> {
-        self.user.strip_prefix(PUBLISHER).map_or(Some(&self.user), |rest| rest.strip_prefix(b" "))
-    }
-}
 
 /// Makes the nonce of a connection.
 ///

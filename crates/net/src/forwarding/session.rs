@@ -19,9 +19,9 @@
 
 use super::answers::{Aside, PoisonCommand};
 use super::framing::{Bounds, Delimiter, Framing};
-use super::proof::{ForwardedSession, proof};
+use super::proof::proof;
 use super::window::Window;
-use super::{DECLINED, ONLY_FOR_NODES, event};
+use super::{DECLINED, ForwardedSession, ONLY_FOR_NODES, event};
 use crate::reactor::{Reactor, Readiness};
 use crate::send_queue::SendQueue;
 use crate::socket::{Filled, Socket};

@@ -4,6 +4,7 @@
 //! leader. Only whole replies are passed on, so a reply that is longer than a share needs a permission to be read to its end.
 //! `frontend/forwarding/sender/flow.rs` decides when a connection goes on.
 
+use super::ReplySize;
 use redisraft_text::number;
 
 /// The shares of all connections together, and the bounds of one share.
@@ -17,26 +18,13 @@ const MIN_READ_BYTES: usize = 2;
 /// A value of 1 MiB fits, with the headers around it.
 const MEDIUM_BYTES: usize = 1280 << 10;
 
-/// How much a paused connection will buffer once it is resumed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ReplySize {
-    /// At most the connection's share.
-    Short,
-    /// One reply up to [`MEDIUM_BYTES`]. If the reply proves longer, the connection pauses again.
-    Medium,
-    /// One reply of any length.
-    Long,
-}
-
-impl ReplySize {
-    /// Estimates the size of a reply from its start, `incomplete`. Only a string announces its length.
-    fn of(incomplete: &[u8], share: usize) -> ReplySize {
-        let announced = || number(incomplete.strip_prefix(b"$")?.split(|byte| *byte == b'\r').next()?);
-        match incomplete.len().max(announced().unwrap_or(0)) {
-            MEDIUM_BYTES.. => ReplySize::Long,
-            length if length >= share => ReplySize::Medium,
-            _ => ReplySize::Short,
-        }
+/// Estimates the size of a reply from its start, `incomplete`. Only a string announces its length.
+fn size_of_reply(incomplete: &[u8], share: usize) -> ReplySize {
+    let announced = || number(incomplete.strip_prefix(b"$")?.split(|byte| *byte == b'\r').next()?);
+    match incomplete.len().max(announced().unwrap_or(0)) {
+        MEDIUM_BYTES.. => ReplySize::Long,
+        length if length >= share => ReplySize::Medium,
+        _ => ReplySize::Short,
     }
 }
 
@@ -72,7 +60,7 @@ impl Window {
             Window::Finishing(_) | Window::Paused(_) => return self,
         };
         match used >= share && !incomplete.is_empty() {
-            true => Window::Paused(ReplySize::of(incomplete, share)),
+            true => Window::Paused(size_of_reply(incomplete, share)),
             false => Window::Open(used),
         }
     }

@@ -18,6 +18,8 @@ mod pem;
 mod session;
 pub mod trust;
 
+use redisraft_model::bridge::Bridge;
+use redisraft_model::links::PackedEncryption;
 use std::path::PathBuf;
 
 #[cfg(not(feature = "tls"))]
@@ -72,6 +74,19 @@ pub enum Encryption {
 }
 
 impl Encryption {
+    /// The encryption that the links use now. Waits for the raft thread, and returns `None` if the node is stopping.
+    pub fn of(bridge: &Bridge) -> Option<Encryption> {
+        bridge.packed_encryption().map(Encryption::unpack)
+    }
+
+    pub fn pack(self) -> PackedEncryption {
+        PackedEncryption(Box::new(self))
+    }
+
+    pub fn unpack(packed: PackedEncryption) -> Encryption {
+        *packed.0.downcast().expect("only an `Encryption` is packed")
+    }
+
     pub fn tls(&self) -> Option<&Tls> {
         match self {
             Encryption::None => None,

@@ -1,7 +1,7 @@
 //! A member's word that it is in no later term than the leader. `consensus/pairing.rs` says what follows from that.
 
+use super::Incarnation;
 use super::tag::numbers;
-use crate::Incarnation;
 use redisraft_consensus::Term;
 
 /// The process with this incarnation was in this term.
@@ -25,7 +25,7 @@ impl Endorsement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BatchName, Tag};
+    use crate::links::{BatchName, Tag};
 
     const READS: Tag = Tag {
         name: BatchName { origin: 1, client: 2, number: 3 },

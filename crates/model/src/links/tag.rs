@@ -4,7 +4,7 @@
 //!   virtual machine. The name depends on the nonce that the leader has made for the connection. Clones may also inherit an
 //!   open connection, so it depends on their clocks too.
 
-use crate::{Endorsement, Incarnation};
+use super::{Endorsement, Incarnation};
 use bytes::Bytes;
 use redisraft_consensus::Term;
 use std::fmt;
@@ -40,7 +40,8 @@ impl BatchName {
         BatchName { number: self.number ^ u64::from(crc32fast::hash(nonce)), ..self }
     }
 
-    pub(super) fn count(self) -> u64 {
+    /// Which batch of its process this is.
+    pub fn count(self) -> u64 {
         self.number >> 32
     }
 
