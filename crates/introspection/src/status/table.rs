@@ -145,17 +145,13 @@ pub fn aligned<const N: usize>(rows: Vec<[String; N]>, columns: usize) -> Vec<St
 
 /// Breaks a text at blanks, and indents what follows the first line. A status line must not hold a line end.
 pub fn wrapped(text: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(|char: char| char == ' ' || char.is_control()).filter(|word| !word.is_empty()) {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < MAX_COLUMNS => {
-                *line += &format!(" {word}")
-            }
-            Some(_) => lines.push(format!("  {word}")),
-            None => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    let words = text.split(|char: char| char == ' ' || char.is_control()).filter(|word| !word.is_empty());
+    // An address or a setting's name stays whole, so that it can be copied.
+    let options = textwrap::Options::new(MAX_COLUMNS)
+        .subsequent_indent("  ")
+        .break_words(false)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::wrap(&Vec::from_iter(words).join(" "), options).into_iter().map(String::from).collect()
 }
 
 pub fn duration(ms: u64) -> String {
