@@ -64,7 +64,7 @@ fn shortages_of_disk_and_memory_are_shown_at_every_node_until_there_is_room() {
         wait_for("both warnings", PATIENCE, || status(server).matches(&note).count() == 2);
         let text = status(server);
         assert!(text.starts_with("Healthy") && text.contains("on the log's disk"), "{text}");
-        assert!(text.contains("4 KiB are left: raise the group's limit"), "{text}");
+        assert!(text.contains("4096 B are left: raise the group's limit"), "{text}");
     }
     let metrics = small.connect().run("CLUSTER INFO").text();
     assert!(

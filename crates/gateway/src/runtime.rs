@@ -9,7 +9,7 @@ use redisraft_model::tap::{self, Interest, Listens, SetClasses};
 use redisraft_model::time::clock;
 use redisraft_net::TOO_OLD;
 use redisraft_net::client::{CallError, Client, Connection, ErrorCode, Transport};
-use redisraft_net::{Forwarded, last_addresses};
+use redisraft_net::{Encryption, Forwarded, last_addresses};
 use redisraft_resp::Reply;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -219,7 +219,7 @@ impl Gateway {
 
     fn client(&self, timeout: Duration) -> Result<Client, CallError> {
         let encryption =
-            self.bridge.encryption().ok_or_else(|| CallError::permanent("this server is stopping"))?;
+            Encryption::of(&self.bridge).ok_or_else(|| CallError::permanent("this server is stopping"))?;
         Ok(Client {
             tls: encryption.required().cloned(),
             credentials: (self.settings)().credentials()?,

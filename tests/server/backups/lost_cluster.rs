@@ -194,10 +194,7 @@ fn restore_that_would_evict_keys_needs_a_larger_maxmemory_or_force() {
     let dump = plain.directory().join("dump.rdb");
     let small = || Setup::with_module().server_arguments("--maxmemory 12mb --maxmemory-policy allkeys-lru");
     let (node, forced) = (Server::start(small()), Server::start(small()));
-    assert_has(
-        &init_from(&node, &dump, ""),
-        "maxmemory is 12.0 MiB on this node, so allkeys-lru would evict",
-    );
+    assert_has(&init_from(&node, &dump, ""), "maxmemory is 12 MiB on this node, so allkeys-lru would evict");
     assert!(node.connect().run("CONFIG SET maxmemory 200mb").is_ok());
     restore(&node, &dump, "");
     wait_reply(&node, "DBSIZE", "20");

@@ -315,9 +315,9 @@ fn clone_into_fewer_groups_takes_the_larger_maxmemory_of_its_node_in_place_of_ev
     take_point(&original);
     lose(original);
     let clone = apart(1, &sharing());
-    refuse(&clone, &[], &from, "maxmemory is 30.0 MiB in the backups, so volatile-lru would evict keys");
+    refuse(&clone, &[], &from, "maxmemory is 30 MiB in the backups, so volatile-lru would evict keys");
     assert!(clone.groups[0].connect(0).run("CONFIG SET maxmemory 1gb").is_ok());
-    assert!(form(&clone, &[], &from).contains("in a, maxmemory: this node's 1024.0 MiB"));
+    assert!(form(&clone, &[], &from).contains("in a, maxmemory: this node's 1024 MiB"));
     clone.order(0, "SET one more");
     assert_eq!(
         ["DBSIZE", "CONFIG GET maxmemory"].map(|it| clone.order(0, it)),

@@ -42,8 +42,7 @@ pub mod wrapped;
 use crate::clients::Client;
 use crate::clients::pause::Ending;
 use crate::command_table::{Class, Known, Step};
-pub use crate::gate::Admits;
-use crate::gate::Shows;
+use crate::gate::{Admits, Shows};
 
 /// A fact about the server, the client or the words of the command. Some cost a call of the server, so they are asked
 /// for one by one.

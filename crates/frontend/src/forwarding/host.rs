@@ -2,9 +2,8 @@
 
 use super::output_copies::OutputCopies;
 use crate::command_table::Known;
-use crate::dispatch::Admits;
 use crate::dispatch::timeouts::Timeout;
-use crate::gate::Client;
+use crate::gate::{Admits, Client};
 use redisraft_model::bridge::ToLinks;
 use redisraft_model::bridge::pairing::SharedPairing;
 use redisraft_model::bridge::receipts::SharedReceipts;

@@ -29,7 +29,7 @@
 //! * P26: An endorsement is taken after all commands of its batch have arrived, and covers no later command.
 //!
 //! P9 and P19 are in `leader/receipts.rs`, P11 in `model/records/receipts.rs`, P12 and P13 in `node/timeline/`, and P15 in
-//! `net/forwarding/tag.rs`. P23 is in `net/forwarding/framing.rs`, and P24 in `leader/delimiters.rs`.
+//! `model/links/tag.rs`. P23 is in `net/forwarding/framing.rs`, and P24 in `leader/delimiters.rs`.
 //! P16 is in `sender/poison.rs`, P17 and P18 in `sender/flow.rs`, and P20 to P22 in `sender/sharing.rs`.
 //! P25 is in `sender/selections.rs`.
 
@@ -52,7 +52,7 @@ pub use sender::script_cache::{Hash, Use, hash_of};
 pub use sender::{Counts, Sender};
 
 use crate::command_table::{Class, Known};
-use crate::dispatch::Admits;
+use crate::gate::Admits;
 use crate::scripts;
 use command::is_for_scripts;
 use host::{is_on, why_transaction_ends};

@@ -232,7 +232,7 @@ fn times_and_sizes_are_short() {
         [0, 1999, 2000, 119_999, 7_200_000, 172_800_000].map(duration).join(","),
         "0 ms,1999 ms,2 s,119 s,2 h,2 d"
     );
-    assert_eq!([0, (10 << 30) - 1, 10 << 30, 12 << 40].map(size).join(","), "0 KiB,10239 MiB,10 GiB,12 TiB");
+    assert_eq!([0, (10 << 30) - 1, 10 << 30, 12 << 40].map(size).join(","), "0 B,10239 MiB,10 GiB,12 TiB");
 }
 
 #[test]

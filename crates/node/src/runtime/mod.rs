@@ -375,9 +375,11 @@ impl Runtime {
         // The main thread may have seen a new term in the status before it is told of the leader.
         links.forward_in_term(self.world.bridge.status().term);
         match request {
-            ToLinks::Encrypt(encryption) => links.set_encryption(encryption),
+            ToLinks::Encrypt(encryption) => {
+                links.set_encryption(redisraft_net::Encryption::unpack(encryption))
+            }
             ToLinks::Prove(identity) => links.forward_as(identity),
-            ToLinks::TellEncryption(to) => drop(to.send(links.encryption().clone())),
+            ToLinks::TellEncryption(to) => drop(to.send(links.encryption().clone().pack())),
             ToLinks::Forward(command) => links.forward(command),
             ToLinks::ForwardTo { address } => links.forward_to(address.as_deref()),
             ToLinks::HangUp { client } => links.forward_hang_up(client),

@@ -21,7 +21,6 @@ use redisraft_model::time::clock;
 use redisraft_net::{Caller, CaptureRequest, Incarnation, Links, OutFrame};
 use redisraft_storage::log::{CorruptEntry, Entry, Erasure, Log, LogError, Secrets, WriteRequest};
 use redisraft_storage::snapshot::Job;
-use redisraft_text::hex;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -128,9 +127,7 @@ impl RealWorld {
 
 /// Random bytes of the system, as hex.
 pub(super) fn random_hex(bytes: usize) -> String {
-    let mut buffer = vec![0; bytes];
-    getrandom::fill(&mut buffer).expect("the system has random numbers: the links needed them at load");
-    hex(&buffer)
+    redisraft_text::random_hex(bytes).expect("the system has random numbers: the links needed them at load")
 }
 
 impl World for RealWorld {

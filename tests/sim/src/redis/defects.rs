@@ -16,7 +16,7 @@ use crate::coverage;
 use crate::features::Feature;
 use crate::plan::Plan;
 use crate::random::Random;
-use redisraft_frontend::dispatch::Admits;
+use redisraft_frontend::gate::Admits;
 use redisraft_frontend::keyspace::key_states::log_states;
 use redisraft_frontend::replay::feed_errors::{FeedErrors, Host};
 use redisraft_model::bridge::{Epoch, ToNode};

@@ -7,11 +7,11 @@ use super::roles::Host;
 use super::server::{Connection, Server, Turn};
 use crate::coverage;
 use redisraft_frontend::command_table::{self, Known};
-use redisraft_frontend::dispatch::Admits;
 use redisraft_frontend::dispatch::timeouts::Timeout;
 use redisraft_frontend::forwarding::{
     self, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route, SINCE, Service,
 };
+use redisraft_frontend::gate::Admits;
 use redisraft_model::bridge::ToLinks;
 use redisraft_model::bridge::pairing::SharedPairing;
 use redisraft_model::bridge::receipts::SharedReceipts;

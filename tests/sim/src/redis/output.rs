@@ -236,7 +236,7 @@ impl Server {
         random: &mut Random,
         deliveries: &mut Vec<Delivery>,
     ) -> Option<Parcel> {
-        let is_outage = self.gate.admits() == redisraft_frontend::dispatch::Admits::Reads;
+        let is_outage = self.gate.admits() == redisraft_frontend::gate::Admits::Reads;
         let mut parcel = self.gate.next_parcel()?;
         parcel.send(|socket, bytes| {
             let id = socket as u64;

@@ -6,8 +6,7 @@ use super::output::client;
 use super::server::{Server, Turn};
 use crate::coverage;
 use crate::messages::payload_of;
-use redisraft_frontend::dispatch::Admits;
-use redisraft_frontend::gate::{Gate, Hears, Message, Moment, Origin, Sent, Shows, Socket, Written};
+use redisraft_frontend::gate::{Admits, Gate, Hears, Message, Moment, Origin, Sent, Shows, Socket, Written};
 use redisraft_model::tap::Heard;
 use std::collections::VecDeque;
 
