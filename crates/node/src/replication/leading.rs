@@ -9,7 +9,7 @@ use super::rollback::answering::{self, Effect};
 use crate::frames::Frame;
 use crate::{Fatal, Node, World};
 use redisraft_consensus::limits::MAX_ENTRY_BYTES;
-use redisraft_consensus::{Input, Position, Role};
+use redisraft_consensus::{Index, Input, Position, Role};
 use redisraft_model::bridge::{Epoch, FINAL_SEQUENCE, SelfTest, ToMain};
 use redisraft_model::time::stopwatch::Stopwatch;
 use redisraft_storage::log::{Entry, Kind};
@@ -255,8 +255,7 @@ impl Node {
         world: &mut W,
         payload: Vec<u8>,
     ) -> Result<(), Fatal> {
-        let effects = Effects { crc: crc32fast::hash(&payload), payload: payload.into() };
-        self.propose(world, vec![Piece::Effects(effects)], Published::Nothing)
+        self.propose(world, vec![piece_of(payload)], Published::Nothing)
     }
 
     /// Proposes all entries at once, then queues the batches. An entry is sent after its batches were executed, so
@@ -267,15 +266,7 @@ impl Node {
         mut pieces: Vec<Piece>,
         published: Published,
     ) -> Result<(), Fatal> {
-        let own_entry = |payload: Vec<u8>| {
-            Piece::Effects(Effects { crc: crc32fast::hash(&payload), payload: payload.into() })
-        };
-        pieces.splice(..0, self.take_failure_records().into_iter().map(own_entry));
-        if let Some(timestamp) =
-            self.due_timestamp(world, pieces.iter().any(|piece| effects(piece).is_some()))?
-        {
-            pieces.insert(0, own_entry(timestamp.encode()));
-        }
+        self.add_own_entries(world, &mut pieces)?;
         let payloads: Vec<Effects> = pieces.iter().filter_map(effects).cloned().collect();
         if payloads.iter().any(|effects| effects.len() > MAX_ENTRY_BYTES) {
             self.give_up(world, "a single command or transaction wrote more than an entry may hold");
@@ -311,16 +302,36 @@ impl Node {
         if published != Published::Nothing {
             self.server.commit_notices.note_message(last);
         }
-        let passes_on = published == Published::ForAllGroups && world.bridge().relay.get().is_some();
-        let mut index = last - count;
-        for piece in &pieces {
+        if published == Published::ForAllGroups && world.bridge().relay.get().is_some() {
+            self.relay_messages(&pieces, last - count);
+        }
+        self.place_snapshot_marks(world, &pieces, last - count);
+        self.await_batches(pieces, last);
+        Ok(())
+    }
+
+    /// Puts a timestamp, if one is due, and the records of failed commands before the server's effects.
+    fn add_own_entries<W: World>(&mut self, world: &mut W, pieces: &mut Vec<Piece>) -> Result<(), Fatal> {
+        pieces.splice(..0, self.take_failure_records().into_iter().map(piece_of));
+        let writes = pieces.iter().any(|piece| effects(piece).is_some());
+        pieces.splice(..0, self.due_timestamp(world, writes)?.map(|timestamp| piece_of(timestamp.encode())));
+        Ok(())
+    }
+
+    /// Keeps the effects for the relay between groups. They have become the entries after `previous`.
+    fn relay_messages(&mut self, pieces: &[Piece], previous: Index) {
+        for (index, effects) in (previous + 1..).zip(pieces.iter().filter_map(effects)) {
+            self.server
+                .messages
+                .proposed(Position { index, term: self.raft.term() }, effects.payload.clone());
+        }
+    }
+
+    /// Tells each fork that the stream has marked which entry it holds. The effects have become the entries after `previous`.
+    fn place_snapshot_marks<W: World>(&mut self, world: &mut W, pieces: &[Piece], previous: Index) {
+        let mut index = previous;
+        for piece in pieces {
             match piece {
-                Piece::Effects(effects) if passes_on => {
-                    index += 1;
-                    self.server
-                        .messages
-                        .proposed(Position { index, term: self.raft.term() }, effects.payload.clone());
-                }
                 Piece::Effects(_) => index += 1,
                 Piece::Snapshot { attempt } => {
                     self.server.answering.on_marked(*attempt, Position { index, term: self.raft.term() });
@@ -329,8 +340,12 @@ impl Node {
                 Piece::Mark(_) => {}
             }
         }
+    }
+
+    /// Notes what each marked batch of replies waits for. `last` is the end of the log.
+    fn await_batches(&mut self, pieces: Vec<Piece>, last: Index) {
         let mut proposed = false;
-        let ServerRole::Leading(leading) = &mut self.server.role else { return Ok(()) };
+        let ServerRole::Leading(leading) = &mut self.server.role else { return };
         for piece in pieces {
             match piece {
                 Piece::Snapshot { .. } => {}
@@ -349,7 +364,6 @@ impl Node {
                 }
             }
         }
-        Ok(())
     }
 
     /// Reads the rest of the stream after leadership is lost, up to the last mark or the seal. Any effects in it are
@@ -535,6 +549,10 @@ impl Node {
         let port = world.feed_port();
         world.bridge().tell_main(ToMain::Follow { port });
     }
+}
+
+fn piece_of(payload: Vec<u8>) -> Piece {
+    Piece::Effects(Effects { crc: crc32fast::hash(&payload), payload: payload.into() })
 }
 
 fn effects(piece: &Piece) -> Option<&Effects> {
