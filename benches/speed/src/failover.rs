@@ -24,7 +24,6 @@ fn cell(module: &Module, lease: bool) -> String {
         load.wait_for_more(500);
         client.run("INCR failover:probe");
         let leader = cluster.leader();
-        // Release 0.2.0 refuses this, and keeps its lease of an election timeout.
         cluster.connect(leader).run("CONFIG SET raft.read-lease-ms 80");
         // Promises of the former length run out, also one that a node which has just started may have given before.
         std::thread::sleep(cluster::millis(if lease { 400 } else { 0 }));

@@ -400,7 +400,6 @@ pub const RARE: &[&str] = &[
     "interrupted installation finished",
     "older log noticed",
     "part of a snapshot refused",
-    "reload for an earlier release",
     "reload for an unknown committed effect",
     "reload for another server",
     "reload for a long value",

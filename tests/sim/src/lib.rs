@@ -52,7 +52,7 @@
 //! * The policies `allkeys-*` and `noeviction`, and the files of a bootstrap vote.
 //! * A majority of machines that move at once, or one that moves after all its known peers were replaced. They may not
 //!   find each other.
-//! * A clone that a node admits without a majority, or that runs beside nodes of an earlier release.
+//! * A clone that a node admits without a majority.
 //! * A disk that loses the last synced write of a log, or a restored backup whose missing entries other nodes lack too.
 //!   The node cannot detect either, and nothing is promised.
 //! * Whether a removed node learns of its removal when all its known peers are gone.

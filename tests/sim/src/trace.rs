@@ -25,7 +25,7 @@ pub fn set_machine(host: usize) {
 }
 
 /// A part of a line, and its mark.
-const MARKS: [(&str, &str); 9] = [
+const MARKS: [(&str, &str); 8] = [
     ("asking again", "keys asked for again"),
     ("takes more than", "reload for a long value"),
     ("server's stream", "reload for a lost stream"),
@@ -33,7 +33,6 @@ const MARKS: [(&str, &str); 9] = [
     ("it has executed", "reload for an unknown effect"),
     ("the log goes on with", "reload for an unknown committed effect"),
     ("this node leads", "reload of a node that leads"),
-    ("earlier release", "reload for an earlier release"),
     ("another release", "reload for another server"),
 ];
 

@@ -232,7 +232,7 @@ mod tests {
         }
         let (foreign, mine) = (named(Some("mail"), member("a", 1)), named(Some("shop"), member("b", 2)));
         assert_eq!(step_among(&own, [foreign, mine.clone()]), join);
-        assert_eq!(step_among(&own, [supporter.clone(), named(None, member("a", 2))]), join, "release 0.2");
+        assert_eq!(step_among(&own, [supporter.clone(), named(None, member("a", 2))]), join);
         assert_eq!(step_among(&named(Some(""), fresh(0)), [supporter, mine]), join, "a node without a name");
     }
 }

@@ -27,8 +27,7 @@ pub struct ModuleValues {
 }
 
 /// A placeholder for the digest of a dataset with arrays, which the module does not compute as the server does. The
-/// whole digest is then in the [`ModuleValues`]. The placeholder is sent to peers as "no digest". So a leader of an
-/// earlier release, whose own digest would differ, treats the node as if it had not answered.
+/// whole digest is then in the [`ModuleValues`]. The placeholder is sent to peers as "no digest".
 pub const IN_VALUES: Digest = [0xff; DIGEST_BYTES];
 
 impl ModuleValues {

@@ -2,7 +2,7 @@
 //!
 //! When the leader's server runs such a command, the main thread puts a *note* into the replication stream, ahead of the
 //! effect. The capture logs the note as the output of a receipt (`receipts.rs`), in the entry of that effect. So every
-//! release since 0.4 skips the note, and hides it from `RAFT.CHANGES`.
+//! reader skips the note, and hides it from `RAFT.CHANGES`.
 //!
 //! ```text
 //!   the stream   RAFT.AUTHOR <text> | FLUSHALL

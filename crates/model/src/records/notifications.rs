@@ -8,8 +8,8 @@
 //!           <-- the record of each entry ------        <-- entries with records -------- the leader
 //! ```
 //!
-//! A *record* is logged as the output of a receipt (`receipts.rs`) for the origin [`ORIGIN`]. So every release since
-//! 0.4 keeps a record in the entry of its effects, skips it, and hides it from `RAFT.CHANGES`. A record is a sequence
+//! A *record* is logged as the output of a receipt (`receipts.rs`) for the origin [`ORIGIN`]. So every node
+//! keeps a record in the entry of its effects, skips it, and hides it from `RAFT.CHANGES`. A record is a sequence
 //! of items, whose numbers are varints with seven bits in each byte:
 //!
 //! ```text

@@ -6,7 +6,7 @@
 //!
 //! The mark is made of the first bytes of the secret alone. A rotation keeps those, as the history goes on.
 //!
-//! Release 0.2 wrote the entry alone. It copies and hashes any number, so all nodes agree on the id during an upgrade.
+//! A log of release 0.2 has the entry alone.
 
 use redisraft_consensus::Index;
 use redisraft_storage::limits::Secret;

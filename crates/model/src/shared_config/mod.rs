@@ -9,8 +9,7 @@
 //! ```
 //!
 //! Membership entries suit this purpose: they are read at every start, they reach neither a server nor an external
-//! replica, and no client can forge one. Releases before 0.3 cannot read the added words, so a node of such a release
-//! neither starts on this log nor catches up with it.
+//! replica, and no client can forge one.
 
 mod checked_rights;
 mod edit;

@@ -46,8 +46,6 @@ impl Reading {
 }
 
 /// Whether a slice leaves out an array whose `elements` are spread over `indexes`.
-///
-/// A leader must not ask its followers for such an array in any form: release 0.4 would give it to the server's digest.
 pub fn is_sparse(indexes: u64, elements: u64) -> bool {
     indexes > 2 * elements + MAX_EXTRA_EMPTY_INDEXES
 }
