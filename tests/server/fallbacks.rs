@@ -33,8 +33,10 @@ fn degraded(cluster: &Cluster) -> BTreeSet<String> {
 
 /// Waits until the nodes report these features, and their logs say what is lost.
 fn wait_reported(cluster: &Cluster, features: &[&str]) {
-    let expected = BTreeSet::from_iter(features.iter().map(|it| it.to_string()));
-    wait_for(&format!("reports of {features:?}"), PATIENCE, || degraded(cluster) == expected);
+    for feature in features {
+        wait_for(&format!("a report of {feature}"), PATIENCE, || degraded(cluster).contains(*feature));
+    }
+    assert_eq!(degraded(cluster).len(), features.len(), "{:?}", degraded(cluster));
     let logs = String::from_iter((0..cluster.size()).map(|node| cluster.server_at(node).log_text()));
     for (feature, loss) in FEATURES.iter().filter(|(feature, _)| features.contains(feature)) {
         assert!(logs.contains(loss), "no log says what is lost without {feature}");
@@ -47,14 +49,17 @@ fn clients_of_a_cluster_with_all_fallbacks_survive_the_death_of_its_leader() {
     // The other two need a pause and a TLS client.
     let features = FEATURES.map(|(feature, _)| feature).into_iter();
     let features = Vec::from_iter(features.filter(|it| !["expiry_in_pause", "tls_flags"].contains(it)));
+    let other_module = format!("--loadmodule {} types", cluster::built::other_module().display());
     let mut cluster = forwarding(Options {
         environment: without(features.clone()),
-        module_arguments: vec!["digest-interval=1".into()],
-        server_arguments: Some(format!("--loadmodule {} types", cluster::built::other_module().display())),
+        module_arguments: vec!["digest-interval=1".into(), "plain-server=yes".into()],
+        server_arguments: Some(other_module.clone()),
         ..Options::default()
     });
-    let gateway =
-        gateway::ready(Setup { environment: without(features.clone()), ..gateway::setup(&cluster.ports()) });
+    let gateway = gateway::ready(Setup {
+        environment: without(features.clone()),
+        ..gateway::setup(&cluster.ports()).server_arguments(&other_module)
+    });
     let mut ports = cluster.ports();
     ports.remove(cluster.leader());
     ports.push(gateway.port());
@@ -68,6 +73,10 @@ fn clients_of_a_cluster_with_all_fallbacks_survive_the_death_of_its_leader() {
     wait_reported(&cluster, &features);
     let leader = cluster.leader();
     assert_eq!(cluster.field(leader, "raft_server_checked"), "no");
+    let mut caching = cluster.connect(leader);
+    caching.run("HELLO 3");
+    assert!(caching.run("CLIENT TRACKING ON").is_error("ERR not supported"));
+    assert_eq!(caching.run("EXISTS drawn").integer(), 1);
     wait_for("the status to say what is lost", PATIENCE, || {
         cluster.connect(leader).run("RAFT.STATUS").text().contains("this node lives on")
     });

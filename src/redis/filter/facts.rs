@@ -55,7 +55,9 @@ pub fn is(
             refusals::Fact::RollsBack => state.bridge.status().rollback.pending_keys > 0,
             refusals::Fact::CanPause => state.gate.is_open() && sender::are_shown(),
             refusals::Fact::CanTrackKeys => {
-                api::is_since_7_2() || state.gateway.as_ref().is_some_and(|it| it.finds_sender())
+                // A node that has never led has not checked this yet.
+                client.inspect(|_| command.check_sender());
+                sender::are_shown() || state.gateway.as_ref().is_some_and(|it| it.finds_sender())
             }
         }),
         Fact::IsDenied => client.is_some_and(|id| {

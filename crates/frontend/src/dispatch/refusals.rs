@@ -161,7 +161,7 @@ pub fn denial(class: Class, command: &[&[u8]], is_removed: bool, status: &Status
             "ERR not supported: CLIENT PAUSE would stop the log on this node; it works on a leader since Redis 7.2"
         }
         b"client" if is_second(b"tracking") => {
-            "ERR not supported: on Redis 7.0 CLIENT TRACKING works with BCAST only"
+            "ERR not supported: on Redis 7.0 CLIENT TRACKING works with BCAST only, as on any server that hides who sends a command"
         }
         _ => NOT_SUPPORTED,
     }

@@ -97,7 +97,7 @@ pub(in crate::redis::sys) unsafe fn check(command: *mut raw::RedisModuleCommandF
             let found = CLIENT_WORDS.into_iter().find(|at| client == Some(shown(command, *at)));
             found.ok_or("this server does not show who sends a command".into())
         };
-        let loss = "data commands cost more, and CLIENT PAUSE and client-side caches do not work";
+        let loss = "data commands cost more, CLIENT PAUSE is refused, and CLIENT TRACKING needs BCAST";
         probes::probe("senders", loss, find).unwrap_or(0)
     });
 }
