@@ -27,7 +27,7 @@ build() {
     # The copied dependencies fit only today's versions. Cargo adds those of which the release needs another major version.
     cp Cargo.lock "$home/source/"
     # Few tests load this module, so optimising it would take longer than it saves.
-    for package in cluster linearizability redisraft{,-consensus,-resp,-storage}; do
+    for package in $(sed -n 's/^\(cluster\|linearizability\|redisraft[a-z-]*\)\.opt-level.*/\1/p' .cargo/config.toml); do
         [ "$TEST_PROFILE" != checks ] || unoptimised+=(--config "profile.checks.package.$package.opt-level=0")
     done
     # A build for tests has the same features of the dependencies.
