@@ -38,7 +38,6 @@ pub enum Circumstance {
     // The rest is from the logs.
     Leads(usize),
     HandedOver(usize),
-    HeardOfLeader(usize),
     Loads(usize),
     /// It has made a snapshot, after which it purges its log.
     Compacts(usize),
@@ -132,9 +131,7 @@ impl Chronicle {
         } else if line.contains(" leads (term") || line.contains("this node stands for election") {
             self.end_leadership(node, written);
         }
-        if line.contains(" leads (term") {
-            self.note(Circumstance::HeardOfLeader(node));
-        } else if line.contains("leadership was handed over") {
+        if line.contains("leadership was handed over") {
             self.note(Circumstance::HandedOver(node));
         } else if LOADS.iter().any(|words| line.contains(words)) {
             self.note(Circumstance::Loads(node));

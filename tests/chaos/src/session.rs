@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use redisraft_model::replies::errors::{LOST_LEADERS, NO_LEADER, STOPPED_LEADER};
-use redisraft_net::ONLY_FOR_NODES;
+use redisraft_model::replies::errors::{LOST_LEADERS, STOPPED_LEADER};
 use redisraft_sim::random::Random;
 
 use crate::roster::Roster;
@@ -79,10 +78,6 @@ impl Session {
         let mut replies = Vec::new();
         while replies.len() < count {
             match connection.receive() {
-                // A node of release 0.3.0 passes on the answer of a leader that was removed while it logged in there.
-                Ok(reply) if reply.is_error(ONLY_FOR_NODES) && self.roster.runs_former_release(port) => {
-                    replies.push(Value::Error(NO_LEADER.into()))
-                }
                 Ok(reply) => replies.push(reply),
                 Err(error) => {
                     if error.kind() == ErrorKind::TimedOut && self.random.chance(KEPT_OPEN_PER_MILLE) {

@@ -61,14 +61,7 @@ pub fn rebuild(fleet: &Fleet, node: usize, directory: &Path, bound: Duration) ->
     {
         return Err(failed(report));
     }
-    let mut export = raftlog_tool(&["export", "--all", directory]);
-    // The former release does not note its own gaps, so its folder can look like an interrupted copy. The operator then
-    // names the entry that the tool advises, and that must still give the whole dataset.
-    let refusal = String::from_utf8_lossy(&export.stderr).into_owned();
-    if fleet.roster.runs_former_release(fleet.port(node)) && refusal.contains("may have been interrupted") {
-        let entry = refusal.rsplit("--to ").next().unwrap_or_default().trim();
-        export = raftlog_tool(&["export", "--to", entry, directory]);
-    }
+    let export = raftlog_tool(&["export", "--all", directory]);
     if !export.status.success() {
         return Err(failed(String::from_utf8_lossy(&export.stderr).into_owned()));
     }

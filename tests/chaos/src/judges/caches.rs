@@ -97,7 +97,7 @@ struct Cache {
 }
 
 impl Cache {
-    /// Connects and turns tracking on. The gateway refuses that while a member runs release 0.4.
+    /// Connects and turns tracking on.
     fn open(place: &Place, mode: Mode, prefix: &str) -> Option<Cache> {
         let (mut connection, mut subscriber) = (place.connect(TIMEOUT)?, None);
         let options = match mode {
@@ -125,9 +125,7 @@ impl Cache {
             read_at: Instant::now(),
             time: Duration::ZERO,
         };
-        let cache = Cache { connection, subscriber, clock, awaited: VecDeque::new(), keys: BTreeMap::new() };
-        // A node changes its release only by a restart, which closes the connections.
-        (!place.roster.runs_former_release(place.port)).then_some(cache)
+        Some(Cache { connection, subscriber, clock, awaited: VecDeque::new(), keys: BTreeMap::new() })
     }
 }
 

@@ -13,7 +13,6 @@ use redisraft_sim::random::Random;
 
 use crate::effects::{CHANGES_MIRRORED, CHANGES_REREAD};
 use crate::fleet::{Fleet, INFO_PATIENCE};
-use crate::plan::OTHER_RELEASE;
 use crate::roster::Roster;
 use crate::session::is_refusal;
 use crate::threads::{Worker, lock, within};
@@ -71,33 +70,15 @@ impl Stream {
     }
 }
 
-/// A node of release 0.3 shows the receipts in its log, and the spelling that tells why a key was deleted (`docs/releases/0.4.0.md`).
-fn as_of_today(reply: &Value) -> Value {
-    let Value::Array(parts) = reply else { return reply.clone() };
-    let in_capitals = |command: &Value| {
-        let (name, arguments) = command.array().split_first().expect("a command has a name");
-        Value::Array([&[Value::Bulk(name.text().to_uppercase().into())], arguments].concat())
-    };
-    let entry = |entry: &Value| {
-        let is_effect = |command: &&Value| !command.text().starts_with("PING raft ");
-        let effects: Vec<Value> =
-            entry.array()[1].array().iter().filter(is_effect).map(in_capitals).collect();
-        (!effects.is_empty()).then(|| Value::Array(vec![entry.array()[0].clone(), Value::Array(effects)]))
-    };
-    Value::Array(vec![parts[0].clone(), Value::Array(parts[1].array().iter().filter_map(entry).collect())])
-}
-
 struct State {
     stream: Stream,
-    has_former_release: bool,
     mirror: Connection,
     violation: Option<Violation>,
 }
 
 impl State {
     fn take(&mut self, asked: u64, reply: &Value) -> Result<u64> {
-        let cleaned = self.has_former_release.then(|| as_of_today(reply));
-        let (next, new) = self.stream.accept(asked, cleaned.as_ref().unwrap_or(reply))?;
+        let (next, new) = self.stream.accept(asked, reply)?;
         let bytes =
             |word: &Value| if let Value::Bulk(bytes) = word { bytes.clone() } else { word.text().into() };
         let select = Value::Array(vec!["SELECT".into(), "0".into()]);
@@ -132,10 +113,7 @@ impl Reader {
         let mirror = Server::start(fleet.with_other_module(Setup::plain()));
         let mut connection = mirror.connect();
         assert!(connection.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok());
-        let has_former_release =
-            fleet.plan.rounds.iter().flatten().any(|it| it.fault.kind() == OTHER_RELEASE);
-        let state =
-            State { stream: Stream::from(1), has_former_release, mirror: connection, violation: None };
+        let state = State { stream: Stream::from(1), mirror: connection, violation: None };
         let state = Arc::new(Mutex::new(state));
         let (roster, shared, mut random) =
             (fleet.roster.clone(), Arc::clone(&state), Random::new(fleet.plan.seed, 5));

@@ -64,7 +64,7 @@ impl Miss {
         let is_pop = !self.command.starts_with("XREAD");
         match circumstance {
             Circumstance::ForwardingIsOff | Circumstance::BadDisk | Circumstance::NoClientPort(_) => true,
-            Circumstance::RunsFormerRelease(node) | Circumstance::Loads(node) => self.node == Some(node),
+            Circumstance::Loads(node) => self.node == Some(node),
             // The node's clock may have jumped.
             Circumstance::StandsStill(node) if self.node == Some(node) => true,
             Circumstance::StandsStill(_) | Circumstance::Cut(..) | Circumstance::NoLoopback(_) => is_pop,

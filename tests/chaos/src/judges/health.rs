@@ -102,7 +102,6 @@ fn write(roster: &Roster, node: usize, goes_on: &dyn Fn() -> bool) -> Vec<Instan
     answered
 }
 
-/// Leaves out the statuses of a cluster with the former release, whose leader does not tell that it answers nothing.
 fn ask(roster: &Roster, port: u16, goes_on: &dyn Fn() -> bool) -> Vec<Verdict> {
     let (mut verdicts, mut open) = (Vec::new(), None);
     while goes_on() {
@@ -110,9 +109,8 @@ fn ask(roster: &Roster, port: u16, goes_on: &dyn Fn() -> bool) -> Vec<Verdict> {
         let asked = Instant::now();
         let reply = open.as_mut().and_then(|connection| connection.call(&["RAFT.STATUS"]).ok());
         open = open.filter(|_| reply.as_ref().is_some_and(|reply| !reply.is_error("")));
-        let is_mixed = roster.ports().into_iter().any(|port| roster.runs_former_release(port));
         let is_healthy = |reply: cluster::Value| reply.text().starts_with("Healthy");
-        verdicts.extend(reply.filter(|_| !is_mixed).map(|it| Verdict { asked, is_healthy: is_healthy(it) }));
+        verdicts.extend(reply.map(|it| Verdict { asked, is_healthy: is_healthy(it) }));
         std::thread::sleep(PERIOD);
     }
     verdicts

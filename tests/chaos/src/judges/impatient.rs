@@ -97,8 +97,6 @@ impl Writer {
     fn work(&mut self, goes_on: &dyn Fn() -> bool) -> Option<()> {
         let (mut connection, mut spare) =
             (self.place.connect(LONG_TIMEOUT)?, self.place.connect(LONG_TIMEOUT)?);
-        // The former release may resend the command of a client that has closed its connection.
-        let is_judged = !self.place.roster.runs_former_release(self.place.port);
         while goes_on() {
             let timeout = Duration::from_millis(*self.random.pick(&TIMEOUTS_MS));
             match self.write(&mut connection, timeout) {
@@ -106,9 +104,7 @@ impl Writer {
                 Err(error) if error.kind() == ErrorKind::TimedOut => {
                     connection = spare; // closes the one that has timed out
                     let term = term_after_close(&mut connection)?;
-                    if is_judged {
-                        *self.outcomes.last_mut()? = Outcome::Abandoned { term };
-                    }
+                    *self.outcomes.last_mut()? = Outcome::Abandoned { term };
                     self.write(&mut connection, LONG_TIMEOUT).ok()?;
                     spare = self.place.connect(LONG_TIMEOUT)?;
                 }

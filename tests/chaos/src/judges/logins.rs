@@ -62,8 +62,7 @@ impl Intrusions {
         for login in worth_trying(roster.revoked()) {
             for command in FIRST_COMMANDS {
                 let Some(mut connection) = roster.open(port, PATIENCE) else { return false };
-                // Release 0.3.0 keeps such logins. The release is noted before the process that has answered starts.
-                match log_in(&mut connection, &login).filter(|_| !roster.runs_former_release(port)) {
+                match log_in(&mut connection, &login) {
                     None => return true,
                     Some(false) => break,
                     Some(true) => {}

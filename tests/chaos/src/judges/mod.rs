@@ -1,6 +1,4 @@
 //! The judges beside the history of the clients. `tests/controls/` makes each of them fail.
-//!
-//! Revoked logins and overdue replies are not judged at a node of the former release, which has known faults there.
 
 pub mod backups;
 pub mod caches;

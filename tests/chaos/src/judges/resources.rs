@@ -29,11 +29,8 @@ pub fn judge(fleet: &Fleet, gateway: &Server, bound: Duration) -> Result<()> {
     served.ok_or_else(|| fleet.not_alive("service of a burst at the gateway", bound))?;
     judge_memory(gateway)?;
     fleet.effects.add(BURSTS, 1);
-    // A node of the former release keeps its idle connections.
-    if !fleet.is_mixed() {
-        fleet.present().into_iter().try_for_each(|node| judge_connections(&fleet.roster, node, bound))?;
-        fleet.effects.add(IDLE_CLUSTERS, 1);
-    }
+    fleet.present().into_iter().try_for_each(|node| judge_connections(&fleet.roster, node, bound))?;
+    fleet.effects.add(IDLE_CLUSTERS, 1);
     Ok(())
 }
 

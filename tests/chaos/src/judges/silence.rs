@@ -33,8 +33,6 @@ impl Overdue {
 /// When a connection stays open and silent for `bound`.
 pub fn judge(roster: &Roster, bound: Duration) -> Result<u64> {
     let mut requests = std::mem::take(&mut *lock(&roster.overdue.0));
-    // The gate of release 0.3.0 can forget a client that it has parked.
-    requests.retain(|request| !roster.runs_former_release(request.port));
     for Request { port, connection, text, missing_replies } in &mut requests {
         let received = connection
             .set_timeout(bound)

@@ -100,10 +100,7 @@ impl Users {
         };
         if is_made(format!("ACL SETUSER {name} <{PASSWORD} >another")) {
             roster.revoke(Some((name.clone(), PASSWORD.to_owned())));
-            let mut later = Connections::open(roster, &ports, &name);
-            // Release 0.3.0 keeps such logins.
-            later.1.retain(|(port, ..)| !roster.runs_former_release(*port));
-            self.tried += later.expect_refusals()?;
+            self.tried += Connections::open(roster, &ports, &name).expect_refusals()?;
         } else {
             // That change may still come, and would add the user again.
             return Ok(());

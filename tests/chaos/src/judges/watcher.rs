@@ -122,10 +122,6 @@ impl Watcher {
     /// When a change was left out, repeated or invented, or the watcher does not catch up within `bound`.
     pub fn judge(&self, fleet: &Fleet, reader: &Reader, bound: Duration) -> Result<()> {
         let (logged, entries) = reader.entries();
-        let has_command = |node: &usize| !fleet.roster.runs_former_release(fleet.port(*node));
-        if !fleet.with_dataset().iter().any(has_command) {
-            return Ok(());
-        }
         let verdict = within(bound, || {
             let mut seen = lock(&self.seen);
             let has_caught_up = seen.covered.last().is_some_and(|range| range.end >= logged.end);
@@ -149,7 +145,7 @@ struct Position {
 }
 
 impl Position {
-    /// Watches at one place until its first error. A node of the former release does not know the command.
+    /// Watches at one place until its first error.
     fn visit(&mut self, mut connection: Connection) -> Result<()> {
         for _ in 0..CALLS_AT_EACH_PLACE {
             let call = ["RAFT.WATCH", self.pattern, &self.index.to_string(), "BLOCK", BLOCK_MS];

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, RunsFormerRelease, SlowScript};
+use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, SlowScript};
 use cluster::millis;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
@@ -65,24 +65,16 @@ fn only_a_long_cut_from_the_leader_excuses_a_refusal_and_a_longer_one_a_closing(
 }
 
 #[test]
-fn a_slow_script_or_a_former_release_excuses_only_the_closings_that_it_causes() {
+fn a_slow_script_excuses_only_the_closings_that_it_causes() {
     let is_allowed = |reason: Option<Disconnect>, spans: &[_]| {
         let reason = reason.map(|it| it.to_string()).unwrap_or_default();
         is_excused_with(&[&reason], Mishap::Closed { in_transaction: true }, 10, spans)
     };
-    let reasons = [
-        None,
-        Some(Disconnect::Gap),
-        Some(Disconnect::Busy),
-        Some(Disconnect::Transaction),
-        Some(Disconnect::NoReceipts),
-    ];
+    let reasons = [None, Some(Disconnect::Gap), Some(Disconnect::Busy), Some(Disconnect::Transaction)];
     for (spans, expected) in [
-        (&[][..], [false; 5]),
-        (&[(SlowScript, 19_000, 21_000)], [false, false, true, true, false]),
-        (&[(SlowScript, 1_000, 2_000)], [false, false, true, false, false]),
-        (&[(RunsFormerRelease(1), 0, 30_000)], [false, false, false, true, true]),
-        (&[(RunsFormerRelease(0), 0, 30_000)], [true; 5]),
+        (&[][..], [false; 4]),
+        (&[(SlowScript, 19_000, 21_000)], [false, false, true, true]),
+        (&[(SlowScript, 1_000, 2_000)], [false, false, true, false]),
     ] {
         assert_eq!(reasons.map(|reason| is_allowed(reason, spans)), expected, "{spans:?}");
     }
@@ -106,27 +98,10 @@ fn a_write_of_another_module_excuses_a_needless_nil_only_at_a_new_leader() {
 }
 
 #[test]
-fn only_the_hand_over_of_a_former_release_excuses_a_redirected_exec() {
-    let is_allowed = |spans: &[_]| is_excused(Mishap::Error("MOVED 0 127.0.0.1:1".into()), 100, spans);
-    let (former, handed) = ((RunsFormerRelease(1), 0, 30_000), (HandedOver(1), 19_950, 20_000));
-    assert!(is_allowed(&[former, handed]));
-    assert!(!is_allowed(&[former, (HandedOver(2), 19_950, 20_000)]));
-    assert!(!is_allowed(&[former, (HandedOver(1), 15_000, 15_050)]));
-    assert!(!is_allowed(&[(RunsFormerRelease(1), 20_500, 30_000), handed]));
-}
-
-#[test]
 fn only_a_pause_of_clients_excuses_a_receipt_without_a_reply() {
     let (reason, pause) = (Disconnect::NoReply.to_string(), [(PauseBegins, 19_500, 19_520)]);
     assert!(is_excused_with(&[&reason], CLOSED, 100, &pause));
     assert!(!is_excused_with(&[&reason], CLOSED, 100, &[]) && !is_excused(CLOSED, 100, &pause));
-}
-
-#[test]
-fn only_the_former_release_on_its_own_node_excuses_a_hang() {
-    assert!(is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(0), 0, 30_000)]));
-    assert!(!is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(1), 0, 30_000)]));
-    assert!(!is_excused(Mishap::Silence, 15_000, &[(RunsFormerRelease(0), 0, 4_900)]));
 }
 
 #[test]
@@ -163,7 +138,7 @@ fn a_hand_over_counts_as_a_failed_leader_only_beside_another_fault() {
         is_excused(Mishap::Error(LOST_LEADERS.into()), 2_100, &spans)
     };
     assert_eq!([None, Some(Down(1))].map(is_allowed), [false; 2]);
-    assert_eq!([Down(2), RunsFormerRelease(2), Cut(0, 2)].map(Some).map(is_allowed), [true; 3]);
+    assert_eq!([Down(2), Cut(0, 2)].map(Some).map(is_allowed), [true; 2]);
 }
 
 #[test]

@@ -8,18 +8,14 @@
 //! | a closed connection, or a refusal | its node was down, removed, paused or asleep, ran a slow script, led without loopback, was deposed without a hand-over, or loaded a dataset |
 //! | | it was cut off from the leader, or nobody was served, for `raft.leader-wait-ms`; for a closing outside a transaction, 10 s longer |
 //! | | the password was being changed, or forwarding was turned off |
-//! | | a member ran the former release: its own node, or another one, for which its node says that it lacks receipts or cannot continue the transaction |
 //! | a closed connection | clients were paused, and its node says that the log lacks the reply |
 //! | | connections were reset, and its node says that one command has lost too many |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
 //! | a closed transaction, or the error that two leaders have failed | two leaderships have ended while it waited, not counting undisturbed hand-overs |
-//! | `-MOVED` for `EXEC` | a leader of the former release has handed over |
 //! | `-NOSCRIPT` | forwarding was turned off |
-//! | the leader's error for a login of a node | its own node runs the former release |
 //! | `-BUSY`, `-MISCONF`, `-OOM` | there was a slow script, a bad disk, or `maxmemory` |
 //! | a needless nil of `EXEC` | `DEBUG RELOAD` or `LOADAOF` has touched all keys, or a new leader has made a snapshot since the `WATCH` |
 //! | | connections were reset, and the leader has made a snapshot or paused its clients since the `WATCH` |
-//! | neither a reply nor a close | its own node runs the former release |
 //!
 //! The doubled timeout of a gateway (`docs/internals/tap.md`) is no excuse. A run can fail for it if one member stands still
 //! during an outage, and the gateway knows only one other member that it can tap.
@@ -31,7 +27,6 @@ use crate::session::is_refusal;
 use cluster::Value;
 use redisraft_frontend::forwarding::Disconnect;
 use redisraft_model::replies::errors::{LOST_LEADERS, STOPPED_LEADER};
-use redisraft_net::ONLY_FOR_NODES;
 
 /// The default of `raft.leader-wait-ms`, and the further time of a command in doubt.
 const LEADER_WAIT: Duration = Duration::from_millis(1_500);
@@ -101,25 +96,6 @@ impl Knowledge<'_> {
         self.spans(what).any(|span| span.from <= until + SLACK && from <= span.until + SLACK)
     }
 
-    /// The others take a node for one of the former release until they hear from its next process.
-    fn was_mixed(&self, from: Instant, until: Instant) -> bool {
-        self.chronicle.spans.iter().any(|span| {
-            let Circumstance::RunsFormerRelease(node) = span.what else { return false };
-            let back = self.spans(Circumstance::HeardOfLeader(node)).find(|heard| heard.until >= span.until);
-            span.from <= until && back.is_none_or(|back| from <= back.until + SLACK)
-        })
-    }
-
-    fn has_former_handed_over(&self, from: Instant, until: Instant) -> bool {
-        self.chronicle.spans.iter().any(|span| {
-            let Circumstance::HandedOver(node) = span.what else { return false };
-            (from..until + 2 * SLACK).contains(&(span.from + SLACK))
-                && self
-                    .spans(Circumstance::RunsFormerRelease(node))
-                    .any(|ran| (ran.from..=ran.until).contains(&span.from))
-        })
-    }
-
     fn was_deposed(&self, node: usize, from: Instant, until: Instant) -> bool {
         self.spans(Circumstance::Leads(node)).any(|led| {
             !self.chronicle.lasts(led)
@@ -131,14 +107,12 @@ impl Knowledge<'_> {
     }
 
     /// Whether this leadership ended with a hand-over, and nothing between `from` and `until` could have kept the
-    /// former leader from answering the commands that it still had. A leader of the former release announces no
-    /// hand-over.
+    /// former leader from answering the commands that it still had.
     fn has_handed_over_undisturbed(&self, led: &Span, from: Instant, until: Instant) -> bool {
         let Circumstance::Leads(node) = led.what else { return false };
         let disturbs = |what| match what {
             Circumstance::Down(it) | Circumstance::StandsStill(it) => it == node,
-            Circumstance::AskedToGo(it) | Circumstance::RunsFormerRelease(it) => it == node,
-            Circumstance::NoLoopback(it) => it == node,
+            Circumstance::AskedToGo(it) | Circumstance::NoLoopback(it) => it == node,
             Circumstance::Cut(..) | Circumstance::Resets | Circumstance::SlowScript => true,
             _ => false,
         };
@@ -256,8 +230,6 @@ impl Knowledge<'_> {
         let (from, until) = (incident.since, incident.noticed);
         let held = |what| self.held(what, from, until);
         let said = |reason: Disconnect| reasons.contains(&reason.to_string().as_str());
-        let mixed = self.was_mixed(from, until).then_some("a member ran the former release");
-        let is_former = incident.node.is_some_and(|node| held(Circumstance::RunsFormerRelease(node)));
         let two_leaders =
             || self.have_two_leaders_failed(from, until).then_some("two leaders in a row had failed");
         let wait = match &incident.mishap {
@@ -272,12 +244,7 @@ impl Knowledge<'_> {
             }
             // A plain server does the same.
             Mishap::Nil => return held(Circumstance::Reload).then_some("DEBUG RELOAD touched all keys"),
-            // The gate of release 0.3.0 can forget a client that it has parked.
-            Mishap::Silence => {
-                let is_still_former =
-                    self.held(Circumstance::RunsFormerRelease(incident.node?), until, until);
-                return is_still_former.then_some("its node ran the former release");
-            }
+            Mishap::Silence => return None,
             Mishap::Closed { .. } if held(Circumstance::Resets) && said(Disconnect::Repeated) => {
                 return Some("the connection of one command was reset four times");
             }
@@ -309,11 +276,6 @@ impl Knowledge<'_> {
                 "MISCONF" if held(Circumstance::BadDisk) => return Some("disks were full or stalled"),
                 "OOM" if self.has_maxmemory => return Some("maxmemory was reached"),
                 "NOSCRIPT" if held(Circumstance::ForwardingIsOff) => LEADER_WAIT,
-                // Release 0.3.0 answers an `EXEC` behind the seal so that its node cannot send it again.
-                "MOVED" if incident.request.ends_with("EXEC") && self.has_former_handed_over(from, until) => {
-                    return mixed;
-                }
-                _ if is_former && text.starts_with(ONLY_FOR_NODES) => LEADER_WAIT,
                 _ if is_refusal(&Value::Error(text.clone())) => LEADER_WAIT,
                 _ => return None,
             },
@@ -322,7 +284,6 @@ impl Knowledge<'_> {
         (incident.node.and_then(|node| self.of_own_node(node, from, until)))
             .or(held(Circumstance::ForwardingIsOff).then_some("forwarding was turned off"))
             .or_else(|| is_out().then_some("its node was cut off, or nobody led, for too long"))
-            .or(mixed.filter(|_| is_former || said(Disconnect::NoReceipts) || said(Disconnect::Transaction)))
             .or(held(Circumstance::PasswordChanges).then_some("its password was revoked"))
     }
 }
