@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 use redisraft_chaos::features::Feature;
-use redisraft_chaos::fleet::{former_module, has_io_threads};
+use redisraft_chaos::fleet::former_module;
 use redisraft_chaos::plan::{FormerRelease, KINDS, Plan, Scale};
 use redisraft_chaos::round;
 use redisraft_chaos::summary::Summary;
@@ -76,8 +76,8 @@ const LONG: Duration = Duration::from_secs(20 * 60);
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     cluster::machine::restart_in_private_network();
-    if arguments.former_release == FormerRelease::Always && (former_module().is_none() || has_io_threads()) {
-        eprintln!("--former-release always needs FORMER_MODULE, and does not go with IO_THREADS");
+    if arguments.former_release == FormerRelease::Always && former_module().is_none() {
+        eprintln!("--former-release always needs FORMER_MODULE");
         return ExitCode::from(2);
     }
     let scale = Scale {

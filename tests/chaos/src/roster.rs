@@ -167,11 +167,11 @@ impl Roster {
 
     /// Sends a change of shared users or settings.
     ///
-    /// Outside a cluster, a node without seeds or of release 0.3.0 would make the change for itself alone. It refuses one
-    /// that is wrapped in `RAFT.ACL`.
+    /// Outside a cluster, a node without seeds would make the change for itself alone. It refuses one that is wrapped
+    /// in `RAFT.ACL`.
     pub fn change(&self, port: u16, line: &str) -> Change {
         let Some(mut connection) = self.connect(port, CHANGE_PATIENCE) else { return Change::Refused };
-        let wrapper = (!self.has_seeds || self.runs_former_release(port)).then_some("RAFT.ACL");
+        let wrapper = (!self.has_seeds).then_some("RAFT.ACL");
         let words: Vec<&str> = wrapper.into_iter().chain(line.split(' ')).collect();
         let is_open = |text: &str| text.contains("may have been made") || text.contains("no answer yet");
         match connection.call(&words) {

@@ -1,7 +1,7 @@
 //! What a number of runs has done and met, and whether it proves anything.
 //!
 //! A run of 20 minutes or more fails unless it has had every feature, operation and kind of fault, and a reply from the
-//! log unless it is always mixed. Its second half passes over seeds that add nothing of what is still missing.
+//! log. Its second half passes over seeds that add nothing of what is still missing.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::effects::{self, Counts, PAUSES};
 use crate::features::{self, Feature, Features};
-use crate::fleet::{former_module, has_io_threads};
+use crate::fleet::former_module;
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
 use crate::plan::{DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan, WRONG_DUMPS};
@@ -130,24 +130,6 @@ const EFFECTS: [(&str, &str); 61] = [
     (effects::POISONED, "crashing command"),
 ];
 
-/// The effects and kinds of faults that cannot occur while a member runs the former release.
-const NEVER_IF_MIXED: [&str; 14] = [
-    DROPS[0],
-    DROPS[1],
-    DROPS[2],
-    effects::RECOVERED,
-    effects::ENDORSED,
-    effects::DISTURBANCES,
-    effects::LIMITED,
-    effects::INVALIDATED,
-    effects::IDLE_CLUSTERS,
-    effects::POISONED,
-    effects::SCANS_REPEATED,
-    "endless script",
-    "crashing command",
-    "killing command",
-];
-
 impl Summary {
     pub fn add_plan(&mut self, plan: &Plan) {
         self.seeds.push(plan.seed);
@@ -214,7 +196,7 @@ impl Summary {
     /// What a long run must have had and has not, each with the kind of fault or the feature that brings it about.
     fn missing(&self) -> Vec<(String, String)> {
         let kinds = KINDS.into_iter().filter(|kind| !self.done.contains_key(kind));
-        let may_mix = !has_io_threads() && self.former_release != FormerRelease::Never;
+        let may_mix = self.former_release != FormerRelease::Never;
         let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || may_mix).map(|kind| (kind, kind));
         let effects = EFFECTS
             .into_iter()
@@ -223,13 +205,8 @@ impl Summary {
         let operations =
             OPERATIONS.into_iter().filter(|it| !self.answered.contains_key(it)).map(|it| (it, "kill"));
         let features = features::all().filter(|it| self.seeds_with(&[*it]) == 0).map(|it| format!("{it:?}"));
-        let named = kinds
-            .chain(effects)
-            .chain(operations)
-            .filter(|(name, _)| {
-                self.former_release != FormerRelease::Always || !NEVER_IF_MIXED.contains(name)
-            })
-            .map(|(name, cause)| (name.to_owned(), cause.to_owned()));
+        let named =
+            kinds.chain(effects).chain(operations).map(|(name, cause)| (name.to_owned(), cause.to_owned()));
         named.chain(features.map(|name| (name.clone(), name))).collect()
     }
 

@@ -45,11 +45,6 @@ pub fn former_module() -> Option<PathBuf> {
     Some(fs::canonicalize(&path).unwrap_or_else(|error| panic!("FORMER_MODULE={path:?}: {error}")))
 }
 
-/// Whether `IO_THREADS` gives the nodes I/O threads. Release 0.3.0 has known faults with them.
-pub fn has_io_threads() -> bool {
-    Setup::with_module().io_threads.is_some_and(|threads| threads > 1)
-}
-
 /// The ports that a node has beside the one in the roster.
 #[derive(Clone, Copy)]
 struct Ports {
@@ -295,21 +290,18 @@ impl Fleet {
         node.server.kill();
         (node.refused_before, node.joins_with) = (node.refused(), self.roster.password());
         let node = &self.nodes[number];
-        // Release 0.3.0 leaves a damaged snapshot in its place, so such a node is upgraded.
-        let former =
-            former_module().filter(|_| node.starts_former_release && node.damaged_snapshots.is_empty());
+        let former = former_module().filter(|_| node.starts_former_release);
         self.roster.set_release(number, former.is_some());
         self.install(number, node.ports, &former.unwrap_or_else(module_library), node.joins_with.as_deref())?;
         self.nodes[number].server.relaunch();
         Ok(())
     }
 
-    /// Makes the node's next start use a new peer address, and the current release, which a relocation needs.
+    /// Makes the node's next start use a new peer address.
     pub fn change_peer_address(&mut self, number: usize) {
         let front = self.proxy.front(peer_port(self.port(number)));
         let node = &mut self.nodes[number];
         self.proxy.close_front(std::mem::replace(&mut node.ports.front, front));
-        node.starts_former_release = false;
     }
 
     /// Kills a node and takes away its disk, with its own backups. The files are kept beside it, for a failed run.
@@ -322,8 +314,6 @@ impl Fleet {
         node.server.kill();
         node.lost_id = node.id.take().or(node.lost_id.take());
         node.damaged_snapshots.clear();
-        // Release 0.3.0 keeps the logins that it accepts while it joins.
-        node.starts_former_release = false;
         let home = self.home(number);
         fs::rename(&home, home.with_extension(format!("lost-{}", self.wipes))).map_err(setup_failed("a wipe"))
     }

@@ -25,8 +25,6 @@ pub enum Outcome {
     Restored,
     /// The plan or its confirmation was refused for want of memory.
     NoRoom,
-    /// The leader runs a release without `KEEP-LATER`.
-    Unsupported,
     /// It was refused for another reason, or nobody knows what came of it.
     Failed,
 }
@@ -35,7 +33,6 @@ impl Outcome {
     pub(super) fn of_refusal(reply: &str) -> Outcome {
         match reply.contains("raise maxmemory") {
             true => Outcome::NoRoom,
-            false if reply.contains("a release without KEEP-LATER") => Outcome::Unsupported,
             false => Outcome::Failed,
         }
     }

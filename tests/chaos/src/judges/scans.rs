@@ -9,7 +9,6 @@ use redisraft_sim::random::Random;
 
 use crate::effects::SCANS_REPEATED;
 use crate::fleet::Fleet;
-use crate::plan::Fault;
 use crate::session::Session;
 use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
@@ -101,14 +100,11 @@ fn work(mut session: Session, is_readonly: bool, bound: Duration, goes_on: &dyn 
 pub struct Scans(Vec<Worker<Result<u64>>>);
 
 impl Scans {
-    /// Writes the elements, and starts the clients. A plan with the former release has none, as its cursors have no tags.
+    /// Writes the elements, and starts the clients.
     ///
     /// # Errors
     /// When the elements cannot be written within `bound`.
     pub fn start(fleet: &Fleet, round: usize, bound: Duration) -> Result<Scans> {
-        if fleet.plan.rounds.iter().flatten().any(|event| matches!(event.fault, Fault::SwitchRelease(_))) {
-            return Ok(Scans(Vec::new()));
-        }
         let mut seeds = Random::new(fleet.plan.seed, 9600 + round as u64);
         let mut session = || {
             Session::new(fleet.roster.clone(), Random::new(seeds.draw(), 1), REPLY_TIMEOUT, Arc::default())

@@ -17,11 +17,10 @@ use crate::chronicle::Circumstance;
 use crate::plan::{Packets, RETRANSMISSION_MS};
 
 impl Nemesis<'_> {
-    /// Returns `None` where the members cannot notice the fault: in a cluster with the former release, and at the port
-    /// for clients unless they forward.
+    /// Returns `None` where the members cannot notice the fault: at the port for clients, unless they forward.
     pub(super) fn drop_packets(&mut self, node: usize, packets: Packets) -> Option<Undo> {
         let forwards = self.fleet.gateway.is_some() && !self.notes.stops_forwarding.load(Ordering::Relaxed);
-        if !is_in_private_network() || self.fleet.is_mixed() || packets == Packets::ClientPort && !forwards {
+        if !is_in_private_network() || packets == Packets::ClientPort && !forwards {
             return None;
         }
         let cuts = || -> Vec<Circumstance> {

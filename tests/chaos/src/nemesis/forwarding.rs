@@ -78,10 +78,10 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Sends the command, and returns the client's connection. Sends nothing unless the cluster forwards, can afford to
-    /// lose a node, and runs only the current release.
+    /// Sends the command, and returns the client's connection. Sends nothing unless the cluster forwards, and can afford
+    /// to lose a node.
     fn send_poison(&self, command: &PoisonCommand, node: Option<usize>) -> Option<Connection> {
-        let is_sound = self.active.is_empty() && self.fleet.spare_disks > 0 && !self.fleet.is_mixed();
+        let is_sound = self.active.is_empty() && self.fleet.spare_disks > 0;
         let forwards = !self.notes.stops_forwarding.load(Ordering::Relaxed);
         let gateway = self.fleet.gateway.as_ref().filter(|_| is_sound && forwards)?;
         let port = node.map_or(gateway.port(), |node| self.fleet.port(node));

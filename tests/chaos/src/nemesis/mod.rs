@@ -12,7 +12,7 @@
 //! | dumps | the shim adds a key that no server loads, and the leader dies at one step of that, in a round of its own |
 //! | operators | transfers, joins, removals, snapshots, rotations of the secret, changes of passwords, users and shared settings, and `RAFT.RESTORE`. One of all keys waits until only the cache writes |
 //! | addresses | all nodes restart at new peer addresses, in a last round of their own |
-//! | releases | a restart with the module of the last release, and back; not with I/O threads |
+//! | releases | a restart with the module of the last release, and back |
 //!
 //! A wiped node must replace itself if its features allow that. Otherwise the run does what the manual asks of an
 //! operator. It also replaces a node that refuses to start with its damaged snapshot.
@@ -38,7 +38,7 @@ use crate::chronicle::{Chronicle, Circumstance};
 use crate::client::Client;
 use crate::effects::{Counts, FLIPPED_IN_LOG, FLIPPED_IN_SNAPSHOT, OVERDUE, PAUSES};
 use crate::features::Feature;
-use crate::fleet::{Fleet, former_module, has_io_threads};
+use crate::fleet::{Fleet, former_module};
 use crate::judges::observer::Observer;
 use crate::judges::silence;
 use crate::plan::{DiskFault, Ending, Event, Fault, Manner, Moment, Paused, Scope, Shape, Stored, Target};
@@ -581,7 +581,7 @@ impl<'a> Nemesis<'a> {
 
     fn switch_release(&mut self, target: Target) -> Option<Undo> {
         let node = self.resolve(target);
-        former_module().filter(|_| !has_io_threads() && self.fleet.nodes[node].id.is_some())?;
+        former_module().filter(|_| self.fleet.nodes[node].id.is_some())?;
         let undo = self.shut_down(node, Ending::Signal)?;
         let is_other = |other: usize| other != node && self.fleet.nodes[other].starts_former_release;
         let is_needed = self.fleet.plan.stays_mixed && !self.fleet.present().into_iter().any(is_other);

@@ -133,7 +133,6 @@ impl Operator {
         self.insist(&mut self.random.clone(), |port, name| {
             let prefix = format!("restored:{name}");
             let outcome = match scope {
-                Scope::Mistake if self.roster.runs_former_release(port) => Outcome::Unsupported,
                 Scope::Mistake => {
                     let own = connect(Random::new(session.random.draw(), 0));
                     mistake::attempt(&self.roster, own, port, &prefix, "KEEP-LATER")?
@@ -148,7 +147,7 @@ impl Operator {
                 has_raised_limit = true;
             }
             restored += u64::from(matches!(outcome, Outcome::Restored));
-            Ok(restored == wanted || matches!(outcome, Outcome::Unsupported))
+            Ok(restored == wanted)
         })?;
         if has_raised_limit {
             self.set_maxmemory(cache::MAXMEMORY)?;

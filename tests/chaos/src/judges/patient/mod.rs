@@ -120,19 +120,18 @@ impl Patients {
         let tenants: Vec<Place> = gateway
             .flat_map(|place| TENANTS.map(|it| Place { login: Some(it.login), ..place.clone() }))
             .collect();
-        let is_disturbed = !tenants.is_empty() && tenants::are_disturbed(&fleet.plan);
         let twin = |(at, place): (usize, &Place)| {
             let plain = plain.get_or_insert_with(|| Server::start(tenants::with_users(Setup::plain())));
             let mut twin =
                 Twin::new(format!("patient:twin:{round}:{at}"), Random::new(seeds.draw(), 1), plain, fleet);
             twin.login = place.login;
-            if is_disturbed && place.login.is_some() {
+            if place.login.is_some() {
                 twin.disturber = Some(Disturber::new(place, Random::new(seeds.draw(), 2), &fleet.effects));
             }
             attend(place.clone(), &signals, move |line, goes_on| twin.work(line, goes_on))
         };
         let twins = places.iter().chain(&tenants).enumerate().map(twin).collect();
-        let limits = is_disturbed.then(|| Limits::impose(fleet.roster.clone()));
+        let limits = (!tenants.is_empty()).then(|| Limits::impose(fleet.roster.clone()));
         Patients { pairs, twins, _plain: plain, limits, signals, session }
     }
 

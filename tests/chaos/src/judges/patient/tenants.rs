@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::features::Feature;
 use crate::fleet::INFO_PATIENCE;
-use crate::plan::{OTHER_RELEASE, Plan};
+use crate::plan::Plan;
 use crate::roster::Roster;
 use crate::threads::{Worker, within};
 use cluster::Setup;
@@ -45,16 +45,10 @@ pub fn with_users(setup: Setup) -> Setup {
     users().iter().fold(setup, |setup, user| setup.server_arguments(&format!("--user {user}")))
 }
 
-/// Whether the run has misbehaving clients. It has none if a member runs the former release, which is known to mix up
-/// the replies of clients that share a connection.
-pub(super) fn are_disturbed(plan: &Plan) -> bool {
-    !plan.kinds().contains(&OTHER_RELEASE)
-}
-
 /// The lines of a member's configuration file. `proto-max-bulk-len` is among them, because it may be shared.
 pub fn settings_of_members(plan: &Plan) -> Vec<(&'static str, String)> {
-    let limit = are_disturbed(plan).then(|| ("proto-max-bulk-len", MAX_WORD_BYTES.to_string()));
-    let lines = users().map(|user| ("user", user)).into_iter().chain(limit);
+    let limit = ("proto-max-bulk-len", MAX_WORD_BYTES.to_string());
+    let lines = users().map(|user| ("user", user)).into_iter().chain([limit]);
     lines.filter(|_| plan.has(Feature::Forwarding)).collect()
 }
 
