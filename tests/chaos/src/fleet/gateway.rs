@@ -11,8 +11,8 @@ use crate::threads::within;
 use crate::violation::{Result, Violation, setup_failed};
 use cluster::{Server, Setup, parse_info};
 
-/// Its user at the members, whose password never changes. Release 0.3.0 does not know `+raft.tap`.
-pub const USER: &str = "gateway on >of-the-gateway +@all";
+/// Its user at the members, with the rights that the manual advises. Its password never changes.
+pub const USER: &str = "gateway on >of-the-gateway -@all +raft.tap";
 
 impl Fleet {
     /// # Errors
