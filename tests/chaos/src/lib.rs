@@ -22,6 +22,7 @@ pub mod client;
 pub mod effects;
 pub mod features;
 pub mod fleet;
+pub mod former_faults;
 pub mod judges;
 mod log_times;
 pub mod nemesis;

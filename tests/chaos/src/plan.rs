@@ -653,6 +653,11 @@ impl Plan {
         }
     }
 
+    /// Whether any server runs the former release at any time.
+    pub fn has_former_release(&self) -> bool {
+        self.kinds().contains(&OTHER_RELEASE)
+    }
+
     pub fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }

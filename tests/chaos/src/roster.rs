@@ -86,7 +86,7 @@ impl Roster {
         self.node(port).map_or(port, |node| node.announced)
     }
 
-    /// Whether this node has the module of the former release, whose known faults the judges avoid.
+    /// Whether this node has the module of the former release.
     pub fn runs_former_release(&self, port: u16) -> bool {
         self.node(port).is_some_and(|node| node.runs_former_release)
     }

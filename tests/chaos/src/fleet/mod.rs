@@ -235,11 +235,6 @@ impl Fleet {
         self.nodes.iter().map(|node| &node.control).chain(&self.gateway_control)
     }
 
-    /// Whether a present node runs the former release.
-    pub fn is_mixed(&self) -> bool {
-        self.present().into_iter().any(|node| self.roster.runs_former_release(self.port(node)))
-    }
-
     /// Makes the directories of a node and writes its configuration. Returns the path of its `redis.conf`.
     fn install(&self, node: usize, ports: Ports, module: &Path, password: Option<&str>) -> Result<PathBuf> {
         let (home, port, backup_dir) = (self.home(node), self.port(node), self.backup_dir(node));

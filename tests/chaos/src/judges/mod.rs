@@ -1,4 +1,6 @@
 //! The judges beside the history of the clients. `tests/controls/` makes each of them fail.
+//!
+//! Every judge also works beside the former release. [`former_faults`](crate::former_faults) has the only exceptions.
 
 pub mod backups;
 pub mod caches;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::{Active, Nemesis, REPLY, TICK, Undo};
 use crate::chronicle::Circumstance;
 use crate::features::Feature;
+use crate::former_faults;
 use crate::judges::defects::{BrokenWrite, Outcome};
 use crate::plan::Defect;
 use crate::violation::Result;
@@ -19,10 +20,8 @@ impl Nemesis<'_> {
         death_ms: Option<u64>,
         down_ms: u64,
     ) -> Result<Option<Undo>> {
-        // A node of the last release would end for good.
-        if self.fleet.is_mixed()
-            || self.fleet.nodes.iter().any(|node| !node.gone && node.starts_former_release)
-        {
+        let members: Vec<u16> = self.fleet.present().into_iter().map(|node| self.fleet.port(node)).collect();
+        if !former_faults::may_break_writes(&self.fleet.roster, &members) {
             return Ok(None);
         }
         // The large key cannot be evicted, and would leave the other clients no room under `maxmemory`.

@@ -2,6 +2,7 @@
 
 use super::{Nemesis, Undo};
 use crate::fleet::INFO_PATIENCE;
+use crate::former_faults;
 use crate::plan::DumpStep;
 use crate::threads::within;
 use crate::violation::Result;
@@ -10,11 +11,10 @@ use crate::violation::Result;
 const STEP: std::time::Duration = std::time::Duration::from_secs(5);
 
 impl Nemesis<'_> {
-    /// Has each node dump wrongly, and kills the leader at `step`. The former release would keep such a dump, so its
-    /// nodes are left out.
+    /// Has each node dump wrongly, and kills the leader at `step`.
     pub(super) fn spoil_dumps(&mut self, step: DumpStep) -> Result<Option<Undo>> {
         let (leader, mut nodes) = (self.leader(), self.fleet.with_dataset());
-        nodes.retain(|node| !self.fleet.roster.runs_former_release(self.fleet.port(*node)));
+        nodes.retain(|node| former_faults::may_spoil_dumps(&self.fleet.roster, self.fleet.port(*node)));
         let spoilt = |nemesis: &Self| nemesis.fleet.nodes[leader].control.done().spoilt_dumps;
         let before = spoilt(self);
         for node in nodes {

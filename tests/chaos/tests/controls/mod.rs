@@ -2,6 +2,7 @@
 //! is in `judges/observer.rs`.
 
 mod deadlines;
+mod former_faults;
 mod forwarding;
 mod health;
 mod nodes;

@@ -15,7 +15,7 @@ use super::line::{End, Line, SCRIPT};
 use crate::effects::{COMPARED, Effects};
 use crate::features::Feature;
 use crate::fleet::Fleet;
-use crate::plan::OTHER_RELEASE;
+use crate::former_faults;
 use crate::session::is_refusal;
 use crate::violation::setup_failed;
 use cluster::{Connection, Server, Value, is_native};
@@ -61,10 +61,9 @@ impl Twin {
         let sha = plain.call(&["SCRIPT", "LOAD", SCRIPT]).expect("a plain server answers").text();
         let session = [["SELECT", "0"], ["HELLO", *random.pick(&["2", "3"])]];
         let sets_expiries = !fleet.has(Feature::Maxmemory);
-        // The former release does not know the newer commands.
-        let is_mixed = fleet.plan.kinds().contains(&OTHER_RELEASE);
+        let sends_newer = former_faults::may_send_newer_commands(&fleet.plan);
         let mut has = |name| plain.run(&format!("COMMAND INFO {name}")).array() != [Value::Nil];
-        let newer = NEWER.into_iter().filter(|(name, _)| !is_mixed && has(*name)).collect();
+        let newer = NEWER.into_iter().filter(|(name, _)| sends_newer && has(*name)).collect();
         Twin {
             name,
             login: None,
