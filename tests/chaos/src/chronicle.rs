@@ -186,6 +186,20 @@ impl Chronicle {
         self.open.get(&span.what).is_some_and(|at| self.spans[*at].from == span.from)
     }
 
+    /// Each leadership, and whether its node ran the former release.
+    pub fn leaderships(&self) -> impl Iterator<Item = (&Span, bool)> {
+        self.spans.iter().filter_map(|led| {
+            let Circumstance::Leads(node) = led.what else { return None };
+            // The ends of a span are only as exact as the looks, and may reach into the node's next process.
+            let middle = led.from + (led.until - led.from) / 2;
+            let covers = |span: &Span| {
+                span.what == Circumstance::RunsFormerRelease(node)
+                    && (span.from..=span.until).contains(&middle)
+            };
+            Some((led, self.spans.iter().any(covers)))
+        })
+    }
+
     /// The seconds since the run began.
     pub fn seconds(&self, at: Instant) -> f64 {
         at.saturating_duration_since(self.started).as_secs_f64()

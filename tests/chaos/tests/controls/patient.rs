@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, SlowScript};
+use Circumstance::{Compacts, Cut, Down, HandedOver, Leads, PauseBegins, RunsFormerRelease, SlowScript};
 use cluster::millis;
 use redisraft_chaos::chronicle::{Chronicle, Circumstance, Span};
 use redisraft_chaos::judges::patient::excuses::{Incident, Knowledge, Mishap};
@@ -24,6 +24,17 @@ fn is_excused_with(
     wait_ms: u64,
     spans: &[(Circumstance, u64, u64)],
 ) -> bool {
+    is_excused_at(Some(0), reasons, mishap, wait_ms, spans)
+}
+
+/// The same for a client of this node, or of the gateway.
+fn is_excused_at(
+    node: Option<usize>,
+    reasons: &[&str],
+    mishap: Mishap,
+    wait_ms: u64,
+    spans: &[(Circumstance, u64, u64)],
+) -> bool {
     let (start, mut chronicle) = (Instant::now(), Chronicle::default());
     let at = |ms| start + millis(ms);
     chronicle.spans.extend(spans.iter().map(|&(what, from, until)| Span {
@@ -33,7 +44,7 @@ fn is_excused_with(
     }));
     let served: Vec<Instant> = (0..300).map(|step| at(100 * step)).collect();
     let (since, noticed) = (at(20_000 - wait_ms), at(20_000));
-    let incident = Incident { node: Some(0), client: 1, request: "EXEC".into(), mishap, since, noticed };
+    let incident = Incident { node, client: 1, request: "EXEC".into(), mishap, since, noticed };
     Knowledge { chronicle: &chronicle, served: &served, gone: &[], has_maxmemory: false, is_soon_busy: false }
         .excuse(&incident, reasons)
         .is_some()
@@ -102,6 +113,36 @@ fn only_a_pause_of_clients_excuses_a_receipt_without_a_reply() {
     let (reason, pause) = (Disconnect::NoReply.to_string(), [(PauseBegins, 19_500, 19_520)]);
     assert!(is_excused_with(&[&reason], CLOSED, 100, &pause));
     assert!(!is_excused_with(&[&reason], CLOSED, 100, &[]) && !is_excused(CLOSED, 100, &pause));
+}
+
+#[test]
+fn a_dropped_reply_is_excused_only_under_a_leader_of_the_former_release() {
+    let [no_reply, gap] = [Disconnect::NoReply, Disconnect::Gap].map(|it| it.to_string());
+    let is_allowed = |node, reason: &str, spans: &[_]| is_excused_at(node, &[reason], CLOSED, 100, spans);
+    let (leads, former) = ((Leads(1), 10_000, 30_000), (RunsFormerRelease(1), 0, 30_000));
+    assert!(is_allowed(None, &no_reply, &[leads, former]));
+    assert!(!is_allowed(None, &gap, &[leads, former]) && !is_allowed(Some(0), &no_reply, &[leads, former]));
+
+    let (former_follower, before_upgrade) =
+        ((RunsFormerRelease(2), 0, 30_000), (RunsFormerRelease(1), 0, 10_000));
+    for spans in [
+        &[leads][..],
+        &[leads, former_follower],
+        &[leads, former_follower, (Leads(2), 0, 9_000)],
+        &[leads, before_upgrade],
+    ] {
+        assert!(!is_allowed(None, &no_reply, spans), "{spans:?}");
+    }
+}
+
+#[test]
+fn the_former_release_excuses_no_other_mishap() {
+    let spans = [(Leads(1), 0, 30_000), (RunsFormerRelease(0), 0, 30_000), (RunsFormerRelease(1), 0, 30_000)];
+    for mishap in [CLOSED, Mishap::Nil, Mishap::Silence, Mishap::Error("MOVED 0 127.0.0.1:1".into())] {
+        for node in [None, Some(0)] {
+            assert!(!is_excused_at(node, &[], mishap.clone(), 100, &spans), "{mishap:?} at {node:?}");
+        }
+    }
 }
 
 #[test]

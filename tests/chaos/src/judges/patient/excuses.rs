@@ -9,6 +9,7 @@
 //! | | it was cut off from the leader, or nobody was served, for `raft.leader-wait-ms`; for a closing outside a transaction, 10 s longer |
 //! | | the password was being changed, or forwarding was turned off |
 //! | a closed connection | clients were paused, and its node says that the log lacks the reply |
+//! | | the gateway says that the log lacks the reply, and the leader had [that fault of the former release](former_faults) |
 //! | | connections were reset, and its node says that one command has lost too many |
 //! | a closed transaction | a slow script ran, or `busy-reply-threshold` is very low, and its node names that cause |
 //! | a closed transaction, or the error that two leaders have failed | two leaderships have ended while it waited, not counting undisturbed hand-overs |
@@ -23,6 +24,7 @@
 use std::time::{Duration, Instant};
 
 use crate::chronicle::{Chronicle, Circumstance, Span};
+use crate::former_faults;
 use crate::session::is_refusal;
 use cluster::Value;
 use redisraft_frontend::forwarding::Disconnect;
@@ -250,6 +252,12 @@ impl Knowledge<'_> {
             }
             Mishap::Closed { .. } if held(Circumstance::PauseBegins) && said(Disconnect::NoReply) => {
                 return Some("a pause of clients had postponed its command");
+            }
+            Mishap::Closed { .. }
+                if said(Disconnect::NoReply)
+                    && former_faults::has_dropped_reply(self.chronicle, incident) =>
+            {
+                return Some("a leader of the former release had dropped its reply");
             }
             Mishap::Closed { in_transaction: false } => LEADER_WAIT + GRACE,
             Mishap::Closed { in_transaction: true }
