@@ -76,8 +76,8 @@ const LONG: Duration = Duration::from_secs(20 * 60);
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     cluster::machine::restart_in_private_network();
-    if arguments.former_release == FormerRelease::Always && former_module().is_none() {
-        eprintln!("--former-release always needs FORMER_MODULE");
+    if arguments.former_release == FormerRelease::Always && (former_module().is_none() || arguments.defects) {
+        eprintln!("--former-release always needs FORMER_MODULE, and does not go with --defects");
         return ExitCode::from(2);
     }
     let scale = Scale {
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
             plan.turn_on_defects(&scale);
         }
         plan.retries_blindly = arguments.retry_blindly;
-        plan.set_former_release(arguments.former_release);
+        plan.set_former_release(arguments.former_release, &scale);
         for events in plan.rounds.iter_mut().filter(|_| !arguments.only.is_empty()) {
             events.retain(|event| arguments.only.iter().any(|kind| kind == event.fault.kind()));
         }

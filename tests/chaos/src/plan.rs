@@ -450,7 +450,7 @@ pub enum FormerRelease {
     /// As the seed says.
     #[default]
     Drawn,
-    /// At least one, from the beginning of each round.
+    /// Some or all nodes begin with it, and each round switches nodes in both directions. At least one keeps it.
     Always,
     Never,
 }
@@ -480,6 +480,8 @@ pub struct Plan {
     pub backup_interval: &'static str,
     /// A fault that cannot begin yet waits, with all later ones. Otherwise it is left out.
     pub waits_for_faults: bool,
+    /// So many nodes begin with the former release, the founder first.
+    pub former_nodes: usize,
     /// The last node of the former release is not upgraded.
     pub stays_mixed: bool,
     /// The run ends with a burst at the gateway, and waits until the idle connections are closed.
@@ -517,6 +519,7 @@ impl Plan {
             tuning,
             backup_interval: random.pick::<&str>(&["5s", "20s", "1d"]),
             waits_for_faults: false,
+            former_nodes: 0,
             stays_mixed: false,
             judges_resources: true,
             retries_blindly: false,
@@ -641,21 +644,29 @@ impl Plan {
         }
     }
 
-    pub fn set_former_release(&mut self, choice: FormerRelease) {
-        self.stays_mixed = choice == FormerRelease::Always;
-        for events in &mut self.rounds {
-            let fault = Fault::SwitchRelease(Target::Follower(0));
-            match choice {
-                FormerRelease::Drawn => {}
-                FormerRelease::Always => events.insert(0, Event { at_ms: 0, lasts_ms: 400, fault }),
-                FormerRelease::Never => events.retain(|event| event.fault.kind() != OTHER_RELEASE),
+    pub fn set_former_release(&mut self, choice: FormerRelease, scale: &Scale) {
+        let random = &mut Random::new(self.seed, 108);
+        match choice {
+            FormerRelease::Drawn => {}
+            FormerRelease::Always => {
+                self.stays_mixed = true;
+                self.former_nodes = *random.pick(&[1, self.nodes]);
+                for events in &mut self.rounds[..scale.rounds] {
+                    events.extend(round(&[OTHER_RELEASE], &[6_000], self.nodes, scale, random));
+                    events.sort_by_key(|event| event.at_ms);
+                }
+                // A member of the former release is sent no such write (`former_faults.rs`).
+                self.rounds.retain(|events| !events.iter().any(|it| DEFECTS.contains(&it.fault.kind())));
+            }
+            FormerRelease::Never => {
+                self.rounds.iter_mut().for_each(|events| events.retain(|it| it.fault.kind() != OTHER_RELEASE))
             }
         }
     }
 
     /// Whether any server runs the former release at any time.
     pub fn has_former_release(&self) -> bool {
-        self.kinds().contains(&OTHER_RELEASE)
+        self.former_nodes > 0 || self.kinds().contains(&OTHER_RELEASE)
     }
 
     pub fn has(&self, feature: Feature) -> bool {
@@ -736,6 +747,7 @@ impl fmt::Display for Plan {
             self.seed, self.nodes, self.clients, self.think_us, self.expiring_per_mille, self.backup_interval,
         )?;
         writeln!(formatter, "features: {:?}\ntuning: {:?}", self.features, self.tuning)?;
+        writeln!(formatter, "nodes that begin with the former release: {}", self.former_nodes)?;
         for (number, events) in self.rounds.iter().enumerate() {
             writeln!(formatter, "round {number}")?;
             for event in events {

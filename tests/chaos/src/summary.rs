@@ -12,7 +12,7 @@ use crate::features::{self, Feature, Features};
 use crate::fleet::former_module;
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
-use crate::plan::{DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan, WRONG_DUMPS};
+use crate::plan::{DEFECTS, DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan, WRONG_DUMPS};
 use crate::record::Record;
 use crate::shim::Control;
 use crate::violation::{Result, Violation};
@@ -196,8 +196,12 @@ impl Summary {
     /// What a long run must have had and has not, each with the kind of fault or the feature that brings it about.
     fn missing(&self) -> Vec<(String, String)> {
         let kinds = KINDS.into_iter().filter(|kind| !self.done.contains_key(kind));
-        let may_mix = self.former_release != FormerRelease::Never;
-        let kinds = kinds.filter(|kind| *kind != OTHER_RELEASE || may_mix).map(|kind| (kind, kind));
+        let impossible: &[&str] = match self.former_release {
+            FormerRelease::Drawn => &[],
+            FormerRelease::Always => &DEFECTS,
+            FormerRelease::Never => &[OTHER_RELEASE],
+        };
+        let kinds = kinds.filter(|kind| !impossible.contains(kind)).map(|kind| (kind, kind));
         let effects = EFFECTS
             .into_iter()
             .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause))

@@ -32,6 +32,7 @@ fn written(seed: u64, nodes: usize, others: &[Feature], rounds: &[&[(u64, u64, F
         tuning: vec![("raft.log-segment-size", 64 << 10), ("raft.election-timeout", 1000)],
         backup_interval: "1d",
         waits_for_faults: true,
+        former_nodes: 0,
         stays_mixed: false,
         judges_resources: false,
         retries_blindly: false,

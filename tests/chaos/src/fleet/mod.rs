@@ -181,7 +181,11 @@ impl Fleet {
         let control = control.map_err(setup_failed("the control file of a node"))?;
         let ports = Ports { front: self.proxy.front(peer_port(self.port(number))), replication: free_port() };
         let joins_with = self.roster.password();
-        let file = self.install(number, ports, &module_library(), joins_with.as_deref())?;
+        let former = former_module().filter(|_| number < self.plan.former_nodes);
+        let starts_former_release = former.is_some();
+        self.roster.set_release(number, starts_former_release);
+        let file =
+            self.install(number, ports, &former.unwrap_or_else(module_library), joins_with.as_deref())?;
         let mut arguments = vec![file.display().to_string()];
         arguments.extend(self.roster.tls.iter().flat_map(|tls| tls.arguments.clone()));
         let setup = Setup {
@@ -200,7 +204,7 @@ impl Fleet {
             lost_id: None,
             damaged_snapshots: Vec::new(),
             losses: Vec::new(),
-            starts_former_release: false,
+            starts_former_release,
             down: 0,
             paused: 0,
             disk_faults: 0,
