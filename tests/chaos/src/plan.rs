@@ -482,6 +482,8 @@ pub struct Plan {
     pub waits_for_faults: bool,
     /// So many nodes begin with the former release, the founder first.
     pub former_nodes: usize,
+    /// The gateway runs the former release, from the beginning to the end.
+    pub has_former_gateway: bool,
     /// The last node of the former release is not upgraded.
     pub stays_mixed: bool,
     /// The run ends with a burst at the gateway, and waits until the idle connections are closed.
@@ -520,6 +522,7 @@ impl Plan {
             backup_interval: random.pick::<&str>(&["5s", "20s", "1d"]),
             waits_for_faults: false,
             former_nodes: 0,
+            has_former_gateway: false,
             stays_mixed: false,
             judges_resources: true,
             retries_blindly: false,
@@ -644,6 +647,7 @@ impl Plan {
         }
     }
 
+    /// Half of the plans with forwarding and the former release also get a gateway of that release.
     pub fn set_former_release(&mut self, choice: FormerRelease, scale: &Scale) {
         let random = &mut Random::new(self.seed, 108);
         match choice {
@@ -662,11 +666,13 @@ impl Plan {
                 self.rounds.iter_mut().for_each(|events| events.retain(|it| it.fault.kind() != OTHER_RELEASE))
             }
         }
+        self.has_former_gateway =
+            self.has(Feature::Forwarding) && self.has_former_release() && random.chance(500);
     }
 
     /// Whether any server runs the former release at any time.
     pub fn has_former_release(&self) -> bool {
-        self.former_nodes > 0 || self.kinds().contains(&OTHER_RELEASE)
+        self.former_nodes > 0 || self.has_former_gateway || self.kinds().contains(&OTHER_RELEASE)
     }
 
     pub fn has(&self, feature: Feature) -> bool {
@@ -748,6 +754,7 @@ impl fmt::Display for Plan {
         )?;
         writeln!(formatter, "features: {:?}\ntuning: {:?}", self.features, self.tuning)?;
         writeln!(formatter, "nodes that begin with the former release: {}", self.former_nodes)?;
+        writeln!(formatter, "the gateway runs the former release: {}", self.has_former_gateway)?;
         for (number, events) in self.rounds.iter().enumerate() {
             writeln!(formatter, "round {number}")?;
             for event in events {
@@ -772,6 +779,19 @@ mod tests {
     fn a_seed_has_one_plan_and_seeds_differ() {
         assert_eq!(Plan::draw(7, &SCALE), Plan::draw(7, &SCALE));
         assert_ne!(Plan::draw(7, &SCALE), Plan::draw(8, &SCALE));
+    }
+
+    #[test]
+    fn gateways_of_both_releases_are_drawn_beside_few_and_many_former_nodes() {
+        let plans = (0..50).map(|seed| {
+            let mut plan = Plan::draw(seed, &SCALE);
+            plan.set_former_release(FormerRelease::Always, &SCALE);
+            assert!(plan.former_nodes > 0 && plan.kinds().contains(&OTHER_RELEASE) && !plan.has_defects());
+            plan
+        });
+        let with_gateway = plans.filter(|plan| plan.has(Feature::Forwarding));
+        let pairs = with_gateway.map(|plan| (plan.has_former_gateway, plan.former_nodes == plan.nodes));
+        assert_eq!(std::collections::BTreeSet::from_iter(pairs).len(), 4);
     }
 
     #[test]

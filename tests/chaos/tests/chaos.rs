@@ -33,6 +33,7 @@ fn written(seed: u64, nodes: usize, others: &[Feature], rounds: &[&[(u64, u64, F
         backup_interval: "1d",
         waits_for_faults: true,
         former_nodes: 0,
+        has_former_gateway: false,
         stays_mixed: false,
         judges_resources: false,
         retries_blindly: false,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::config::FIRST_PASSWORD;
-use super::{Fleet, INFO_PATIENCE};
+use super::{Fleet, INFO_PATIENCE, former_module};
 use crate::features::Feature;
 use crate::judges::patient::tenants;
 use crate::shim::Control;
@@ -21,6 +21,7 @@ impl Fleet {
         let seeds = format!("seeds={}", self.addresses(None).join(","));
         let words = ["gateway=yes", &seeds, "cluster-user=gateway", "cluster-password=of-the-gateway"];
         let mut setup = Setup { module: Some(words.map(str::to_owned).into()), ..Setup::with_module() };
+        setup.library = former_module().filter(|_| self.plan.has_former_gateway);
         setup = self.with_other_module(tenants::with_users(setup));
         if self.has(Feature::Password) {
             setup = setup.server_arguments(&format!("--requirepass {FIRST_PASSWORD}"));
