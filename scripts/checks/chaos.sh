@@ -3,6 +3,7 @@
 # scripts/checks/chaos.sh [--minutes N | --seed N] [--keep-going] ..    all options: scripts/checks/chaos.sh --help
 # On failure it names the directory that holds the plan, the history and the servers' logs, and the seed that draws the plan.
 # Nodes also restart with the module of the last release, or with the one that FORMER_MODULE names.
+# With --former-release always, every seed runs beside that release.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 

@@ -30,6 +30,7 @@ pub const CHANGES_REREAD: &str = "entries of RAFT.CHANGES that were read twice";
 pub const COMPARED: &str = "replies that equal those of a plain server";
 pub const DELETED_USERS: &str = "connections of deleted users that were tried";
 pub const DISTURBANCES: &str = "commands that disturbers sent beside tenants";
+pub const DOWNGRADES: &str = "nodes that were downgraded";
 pub const ENDORSED: &str = "forwarded batches of reads that a follower endorsed";
 pub const EVICTED: &str = "keys that were evicted";
 pub const FLIPPED_IN_LOG: &str = "bytes flipped in logs";
@@ -62,5 +63,19 @@ pub const SCANS_REPEATED: &str = "complete scans that had started over";
 pub const SETTINGS: &str = "shared settings that were changed";
 pub const SILENT_STATUSES: &str = "statuses that were judged while no write was answered";
 pub const TIMEOUTS: &str = "timeouts of blocking commands that were measured";
+pub const UPGRADES: &str = "nodes that were upgraded";
 pub const WATCHED: &str = "changes of RAFT.WATCH that were compared with the log";
 pub const WHOLE_RESTORES: &str = "restores of all keys";
+
+/// The leaderships in runs with a gateway, by the release of the gateway and then by that of the leader. The current
+/// release comes first.
+pub const GATEWAYS: [[&str; 2]; 2] = [
+    [
+        "gateway of the current release: leaders of the current one",
+        "gateway of the current release: leaders of the former one",
+    ],
+    [
+        "gateway of the former release: leaders of the current one",
+        "gateway of the former release: leaders of the former one",
+    ],
+];

@@ -38,6 +38,8 @@ pub struct Summary {
     /// What patient clients have seen, by the bound that allows it.
     excused_closings: Counts,
     excused_errors: Counts,
+    /// The seeds with a gateway of the current release, and those with one of the former release.
+    gateways: [u64; 2],
     leader_changes: u64,
     longest_silence: Duration,
     longest_silence_seed: u64,
@@ -130,6 +132,16 @@ const EFFECTS: [(&str, &str); 61] = [
     (effects::POISONED, "crashing command"),
 ];
 
+/// What must also have come of a long run that always has the former release.
+const EFFECTS_OF_BOTH_RELEASES: [(&str, &str); 6] = [
+    (effects::UPGRADES, OTHER_RELEASE),
+    (effects::DOWNGRADES, OTHER_RELEASE),
+    (effects::GATEWAYS[0][0], "Forwarding"),
+    (effects::GATEWAYS[0][1], "Forwarding"),
+    (effects::GATEWAYS[1][0], "Forwarding"),
+    (effects::GATEWAYS[1][1], "Forwarding"),
+];
+
 impl Summary {
     pub fn add_plan(&mut self, plan: &Plan) {
         self.seeds.push(plan.seed);
@@ -173,6 +185,13 @@ impl Summary {
                 *self.effects.entry(name).or_default() += count;
             }
         }
+        if let Some(gateway) = &nemesis.fleet.gateway {
+            let release = usize::from(gateway.setup().library.is_some());
+            self.gateways[release] += 1;
+            for (_, is_former) in nemesis.chronicle.leaderships() {
+                *self.effects.entry(effects::GATEWAYS[release][usize::from(is_former)]).or_default() += 1;
+            }
+        }
         self.leader_changes += view.leader_changes();
         if record.longest_silence > self.longest_silence {
             (self.longest_silence, self.longest_silence_seed) = (record.longest_silence, plan.seed);
@@ -202,8 +221,10 @@ impl Summary {
             FormerRelease::Never => &[OTHER_RELEASE],
         };
         let kinds = kinds.filter(|kind| !impossible.contains(kind)).map(|kind| (kind, kind));
+        let always_mixes = self.former_release == FormerRelease::Always;
         let effects = EFFECTS
             .into_iter()
+            .chain(EFFECTS_OF_BOTH_RELEASES.into_iter().filter(|_| always_mixes))
             .filter(|(name, _)| self.effect(name) == 0 && (*name != PAUSES || self.can_pause))
             .filter(|(name, _)| *name != effects::PARTIAL_ROLLBACKS || !self.always_has_defects);
         let operations =
@@ -227,7 +248,8 @@ impl Summary {
     pub fn counts(&self, failures: usize) -> String {
         format!(
             "{} seeds, {failures} failed, {} faults of {} of {} kinds, {} changes of leader, {} operations answered, \
-             {} of patient clients, {} compared with a plain server, {} replies from the log",
+             {} of patient clients, {} compared with a plain server, {} replies from the log, {} upgrades, \
+             {} downgrades, {} gateways of the current release and {} of the former",
             self.seeds.len(),
             self.done.values().sum::<u64>(),
             self.done.len(),
@@ -236,7 +258,11 @@ impl Summary {
             self.answers(),
             self.effect(effects::PATIENT_OPERATIONS),
             self.effect(effects::COMPARED),
-            self.effect(effects::RECOVERED)
+            self.effect(effects::RECOVERED),
+            self.effect(effects::UPGRADES),
+            self.effect(effects::DOWNGRADES),
+            self.gateways[0],
+            self.gateways[1]
         )
     }
 

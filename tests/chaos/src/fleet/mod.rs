@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::effects::Effects;
+use crate::effects::{DOWNGRADES, Effects, UPGRADES};
 use crate::features::Feature;
 use crate::judges::defects;
 use crate::judges::patient::tenants;
@@ -290,6 +290,9 @@ impl Fleet {
         (node.refused_before, node.joins_with) = (node.refused(), self.roster.password());
         let node = &self.nodes[number];
         let former = former_module().filter(|_| node.starts_former_release);
+        if former.is_some() != self.roster.runs_former_release(self.port(number)) {
+            self.effects.add(if former.is_some() { DOWNGRADES } else { UPGRADES }, 1);
+        }
         self.roster.set_release(number, former.is_some());
         self.install(number, node.ports, &former.unwrap_or_else(module_library), node.joins_with.as_deref())?;
         self.nodes[number].server.relaunch();
