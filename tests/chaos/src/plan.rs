@@ -17,6 +17,8 @@ pub enum Target {
     Leader,
     /// Some other node: the so-manieth, counted around.
     Follower(usize),
+    /// The node with this number, whoever leads. Only written plans name one.
+    Node(usize),
 }
 
 /// A shape of the network: who does not reach whom.

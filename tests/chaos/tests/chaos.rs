@@ -81,12 +81,14 @@ fn keep_later_reverts_mistakes_under_writes_and_failovers() {
     play(&written(7, 3, &[], &[&round]), &[effects::MISTAKES]);
 }
 
+/// The founder and the gateway begin with the former release. Another node is downgraded, and the founder is upgraded.
 #[test]
 fn evicting_cluster_survives_restores_damage_and_the_former_release() {
     require!(former_module().is_some(), "the module of the last release in FORMER_MODULE");
     let rounds: [&[_]; 2] = [
         &[
-            (0, 1_000, Fault::SwitchRelease(Target::Leader)),
+            (0, 300, Fault::SwitchRelease(Target::Node(1))),
+            (1_000, 700, Fault::SwitchRelease(Target::Node(0))),
             (1_000, 0, Fault::ChangeSetting),
             (2_000, 0, Fault::Restore(Scope::Pattern)),
             (3_000, 500, Fault::Flip(Target::Leader, Stored::Records)),
@@ -96,8 +98,13 @@ fn evicting_cluster_survives_restores_damage_and_the_former_release() {
             (0, 0, Fault::Restore(Scope::All("TRANSACTION"))),
         ],
     ];
-    let plan = written(2, 3, &[Feature::Maxmemory, Feature::Forwarding], &rounds);
+    let mut plan = written(2, 3, &[Feature::Maxmemory, Feature::Forwarding], &rounds);
+    (plan.former_nodes, plan.has_former_gateway) = (1, true);
     let effects = [
+        effects::UPGRADES,
+        effects::DOWNGRADES,
+        effects::GATEWAYS[1][1],
+        effects::DISTURBANCES,
         effects::SETTINGS,
         effects::RESTORES,
         effects::WHOLE_RESTORES,

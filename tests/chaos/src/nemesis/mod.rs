@@ -325,6 +325,7 @@ impl<'a> Nemesis<'a> {
         let nodes = self.around_leader();
         match target {
             Target::Leader => nodes[0],
+            Target::Node(node) => node,
             Target::Follower(which) => nodes[1 + which % (nodes.len() - 1)],
         }
     }
