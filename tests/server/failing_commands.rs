@@ -20,7 +20,13 @@ fn lone_voter() -> Cluster {
 /// Ends the only node, and appends an entry with these commands to its log. Returns the entry's index.
 fn append(cluster: &mut Cluster, commands: &str) -> u64 {
     cluster.kill(0);
-    let mut log = Log::open(&cluster.log_directory(0), Default::default(), Box::new(|| ())).expect("a log").0;
+    let (directory, mut log) = (cluster.log_directory(0), None);
+    // A child that the server has just forked holds the lock of the log for a moment.
+    wait_for("the lock of the log", PATIENCE, || {
+        log = Log::open(&directory, Default::default(), Box::new(|| ())).ok();
+        log.is_some()
+    });
+    let mut log = log.expect("it was opened").0;
     let words = commands.split(';').map(|line| line.split_whitespace().collect::<Vec<_>>());
     let payload: Vec<u8> = words.flat_map(|words| encode(&words)).collect();
     let index = log.last_index() + 1;
