@@ -92,7 +92,7 @@ fn password_in_a_refused_transaction_is_neither_echoed_nor_logged() {
 
 #[test]
 fn only_a_user_that_may_join_or_is_explicitly_granted_raft_tap_gets_the_secret() {
-    const TAP: &str = "RAFT.TAP 1 0 0 0 0 0 60000000";
+    const TAP: &str = "RAFT.TAP 1 0 0 0 0 0 60000000 1 0 0 0";
     let _serial = serial(seconds(120));
     let cluster = one_member();
     let (mut admin, mut earlier) = (cluster.connect(0), cluster.connect(0));

@@ -140,7 +140,7 @@ fn deployments() -> impl Iterator<Item = (PathBuf, Release)> {
 /// Checks that `RAFT.TAP` finds the replies to shared batches, and the keyspace notifications, in the recorded log.
 fn assert_control_records(nodes: &Nodes, log: &str) {
     // The extra arguments ask for the keyspace events of the class `$`.
-    let (heard, logged) = tap_whole_log(nodes, log, "1 0 9 0");
+    let (heard, logged) = tap_whole_log(nodes, log, "0 9 0");
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
         Logged::Receipt(it) => answers(&it.output),
         other => panic!("{other:?}"),

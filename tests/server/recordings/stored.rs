@@ -115,18 +115,18 @@ fn forward(nodes: &mut Nodes) {
 }
 
 /// Reads all committed entries with `RAFT.TAP`, under the origin of the gateway that the first receipt in `log` names.
-/// `further` has the arguments that 0.5 adds to `RAFT.TAP`.
+/// `interest` has the last three numbers of the question.
 ///
 /// An answer may end before an entry that the node is still reading. Like a gateway, this function then asks again from
 /// that entry.
-pub fn tap_whole_log(nodes: &Nodes, log: &str, further: &str) -> (Vec<Heard>, Vec<Logged>) {
+pub fn tap_whole_log(nodes: &Nodes, log: &str, interest: &str) -> (Vec<Heard>, Vec<Logged>) {
     let (origin, _) = log.split_once("raft receipts ").and_then(|(_, rest)| rest.split_once('.')).unwrap();
     let origin = u64::from_str_radix(origin, 16).unwrap();
     let committed: u64 =
         parse_info(&nodes.order(SOURCE, "INFO raft").text())["raft_commit_index"].parse().unwrap();
     let (mut next, mut heard, mut logged) = (1, Vec::new(), Vec::new());
     wait_for("news of all committed entries", PATIENCE, || {
-        let question = format!("RAFT.TAP {origin} {next} 0 0 2 0 60000000 {further}");
+        let question = format!("RAFT.TAP {origin} {next} 0 0 2 0 60000000 1 {interest}");
         let Value::Bulk(answer) = nodes.order(SOURCE, &question) else { panic!("no bulk string") };
         let response = TapResponse::decode(&answer).unwrap();
         heard.extend(response.heard);
@@ -153,7 +153,7 @@ pub fn answers(mut output: &[u8]) -> String {
 fn assert_control_records(nodes: &Nodes, recording: &Path) {
     let log = std::fs::read(recording.join("raftlog/0000000001.log")).unwrap();
     let log = String::from_utf8_lossy(&log);
-    let (heard, logged) = tap_whole_log(nodes, &log, "");
+    let (heard, logged) = tap_whole_log(nodes, &log, "0 0 0");
     let receipts = logged.iter().filter(|it| !matches!(it, Logged::Term(_))).map(|it| match it {
         Logged::Receipt(it) => (it.is_last, it.begun, it.offset, answers(&it.output)),
         other => panic!("{other:?}"),
