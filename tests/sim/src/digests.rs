@@ -9,11 +9,11 @@ use crate::redis::dataset::{Item, TEXT_DB, Value};
 use crate::redis::slices::Planted;
 use crate::simulation::Simulation;
 use redisraft_model::dataset::slices::key_name;
-use redisraft_node::World;
-use redisraft_node::frames::kinds;
 
 /// The purpose of this feature's random stream.
 pub const PLANTING: u64 = 0x736c_6963;
+/// The purpose of the stream that decides whether the servers can read slices.
+pub const UNCHECKED: u64 = 0x666f_726b;
 /// A node that has missed slices is left alone for a while.
 const EXTRA_US: u64 = 20_000_000;
 
@@ -38,7 +38,7 @@ impl Simulation {
         }
     }
 
-    /// The machines of the members that have a dataset, with their votes. `None` unless all members know slices.
+    /// The machines of the members that have a dataset, with their votes. `None` unless all of them run.
     fn comparing_hosts(&self) -> Option<Vec<(Host, bool)>> {
         let leader = self.machines[self.leader()?].process.as_ref()?;
         let (node, mut hosts) = (leader.node.as_ref()?, Vec::new());
@@ -48,9 +48,6 @@ impl Simulation {
                 process.and_then(|process| process.node.as_ref()).is_some_and(|node| node.id() == *id)
             };
             let host = (0..self.machines.len()).find(runs).filter(|host| !self.plan.is_unable(*host))?;
-            if *id != node.id() && leader.world.peer_version(*id) < kinds::Slices::Read.since() {
-                return None;
-            }
             hosts.extend(
                 (!self.machines[host].process.as_ref()?.settings.witness).then_some((host, member.voting)),
             );
@@ -60,7 +57,7 @@ impl Simulation {
 
     /// To be called when the cluster has converged, and no client writes.
     pub fn plant_difference(&mut self) {
-        let is_on = self.plan.digest_interval_secs > 0;
+        let is_on = self.plan.digest_interval_secs > 0 && !self.plan.reads_no_slices;
         let Some(hosts) = self.comparing_hosts().filter(|hosts| is_on && hosts.len() > 1) else { return };
         let leader = self.leader();
         let random = &mut self.planting;

@@ -190,6 +190,8 @@ pub struct Plan {
     pub main_stall_limit_ms: u64,
     /// How often the datasets of all nodes are compared; 0: never.
     pub digest_interval_secs: u64,
+    /// The servers are newer than the module, so it compares their datasets by forks.
+    pub reads_no_slices: bool,
     /// How fast the log is read to find what rots; 0: not at all.
     pub scrub_bytes_per_s: u64,
     pub backlog_bytes: usize,
@@ -319,6 +321,7 @@ impl Plan {
             disk_stall_limit_ms: 0,
             main_stall_limit_ms: 0,
             digest_interval_secs: features.has(Feature::Digests).into(),
+            reads_no_slices: Random::new(seed, crate::digests::UNCHECKED).chance(250),
             scrub_bytes_per_s: 0,
             ping_period_us: USUAL_PING_PERIOD_US,
             pings_as_it_follows: false,

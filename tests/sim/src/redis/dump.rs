@@ -47,6 +47,12 @@ pub struct Saver {
 }
 
 impl Saver {
+    pub fn new(reads_no_slices: bool) -> Saver {
+        let mut saver = Saver::default();
+        saver.slicer.is_unable = reads_no_slices;
+        saver
+    }
+
     pub fn ask(&mut self, epoch: Epoch, attempt: u64, file: String) {
         self.due = Some(Due { epoch, attempt, file });
     }

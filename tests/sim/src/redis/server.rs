@@ -288,7 +288,7 @@ impl Server {
             gate: Gate::new(bridge, limits),
             parcel: None,
             raft_thread_sends: false,
-            saver: Saver::default(),
+            saver: Saver::new(plan.reads_no_slices),
             users: Default::default(),
             reads: Reads::default(),
             proxy: Proxy::default(),

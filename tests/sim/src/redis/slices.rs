@@ -23,6 +23,8 @@ pub struct Planted {
 #[derive(Default)]
 pub struct Slicer {
     due: Option<(Epoch, u64, Order)>,
+    /// The server cannot read slices, so each comparison forks.
+    pub is_unable: bool,
     /// It lasts until the server loads another dataset.
     pub planted: Option<Planted>,
 }
@@ -39,8 +41,9 @@ impl Slicer {
     }
 
     pub fn read(&self, attempt: u64, order: Option<Order>, dataset: &Dataset, bridge: &Bridge) -> bool {
-        let (keys, mut steps, is_read) = (Keys(dataset, self.planted.as_ref()), 1.., order.is_some());
-        let slice = order.ok_or(Unread::NotNow).map(|order| {
+        let order = if self.is_unable { Err(Unread::Unable) } else { order.ok_or(Unread::NotNow) };
+        let (keys, mut steps, is_read) = (Keys(dataset, self.planted.as_ref()), 1.., order.is_ok());
+        let slice = order.map(|order| {
             let slice = carry_out(&keys, order, || steps.next() == Some(STEPS)).expect("a slice");
             Box::new(Slice { took_us: TOOK_US, ..slice })
         });
