@@ -147,7 +147,7 @@ run_check() {
     # These checks share the suite's build, whose servers need much less CPU time than unoptimised ones.
     case "$1" in upgrade | apps | clients | client-suites | monitoring | object-store) local -x TEST_PROFILE=checks ;; esac
     case "$1" in
-    suite) .ci/run ;;
+    suite) scripts/test.sh --gate ;;
     upgrade) scripts/checks/upgrade.sh ;;
     matrix-*) PROPTEST_RNG_SEED=1 scripts/checks/matrix.sh "${1#matrix-}" ;;
     artefacts) scripts/build/artefacts.sh ;;

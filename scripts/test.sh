@@ -2,7 +2,8 @@
 # Runs the checks that tests/runner/src/parts.rs lists, and prints the CPU time of each. Logs are in target/test-logs/.
 #   scripts/test.sh                       format, lints, and every test
 #   scripts/test.sh --quick               after an edit: format, unit tests, stories, tidy, two seeds and one real cluster
-#   scripts/test.sh --ci                  all checks, and the lints that need Java, Go, helm and other tools
+#   scripts/test.sh --gate                all checks, and the lints that need Java, Go, helm and other tools
+#   scripts/test.sh --ci                  as --gate, without the costliest tests and with fewer seeds
 #   scripts/test.sh PART .. [-- TEXT ..]  only these parts; of server and chaos tests only those with a TEXT in their name
 # FULL=1 runs the long fault loops. TEST_PROFILE=dev uses the unoptimised build of `cargo test`, as --quick does.
 # RUST_TEST_THREADS=N runs N server tests at a time, instead of three for each core.

@@ -38,7 +38,8 @@ fn choose(names: &[&str]) -> Result<Vec<Part>, String> {
     match names {
         [] => Ok(ALL.to_vec()),
         ["--quick"] => Ok(QUICK.to_vec()),
-        ["--ci"] => Ok([ALL, LINTS].concat()),
+        ["--ci"] => Ok(parts::for_ci()),
+        ["--gate"] => Ok([ALL, LINTS].concat()),
         names => parts::named(&[ALL, LINTS].concat(), names),
     }
 }

@@ -115,7 +115,33 @@ pub const ALL: &[Part] = &[
     idle("seeds-twice", r#""$BUILT/sim" --seeds 0..15 --twice"#).after(BUILD),
 ];
 
-/// What `--ci` adds: lints that need Java, Go, helm and more. They mostly wait for downloads, and run during the build.
+/// The tests with the most CPU time. Most of them keep I/O threads spinning, or crash a server with much data.
+const COSTLY: &str = "--skip unchecked_server_tests_itself --skip survives_an_earlier_write --skip behind_earlier_writes \
+    --skip breaks_while_an_io_thread_writes --skip pipelines::with_io_threads --skip pipelines::on_the_chosen \
+    --skip crash::a_signal_ends --skip crash::assertions --skip crash::a_thread_of_the_node --skip leaks::search \
+    --skip hides_the_failures_of --skip points_under_moves_and_kills --skip a_gateway_stays_small \
+    --skip whose_main_thread_hangs --skip group_is_restored_to_a_point --skip whose_tls_connections_differ \
+    --skip ties_patterns_and_short_lives";
+/// Further costly tests, which CI runs on one server only.
+const COSTLY_REPEATS: &str = "--skip leaks::transports --skip leaks::bounds --skip leaks::deposed --skip receipts::busy_clients \
+    --skip forwarding_bounds:: --skip forwarding_faults:: --skip native::a_slow_script --skip sends_no_held_reply";
+
+/// What CI runs in place of the parts with these names. The gate of a release runs them in full.
+const SHORTENED: &[Part] = &[
+    tests("chaos", "chaos", &["--skip five_nodes_with_a_witness --skip leader_without_loopback"]),
+    tests("server", "server", &[COSTLY]),
+    tests("server-valkey", "server", &[ON_EACH_SERVER, ON_VALKEY, COSTLY, COSTLY_REPEATS]).on("valkey-9.1"),
+    tests("server-installed", "server", &[ON_EACH_SERVER, ON_INSTALLED, COSTLY, COSTLY_REPEATS])
+        .on("installed"),
+    idle("seeds", r#""$BUILT/sim" --seeds 0..100"#).after(BUILD),
+];
+
+pub fn for_ci() -> Vec<Part> {
+    let shortened = |part: &Part| *SHORTENED.iter().find(|it| it.name == part.name).unwrap_or(part);
+    ALL.iter().chain(LINTS).map(shortened).collect()
+}
+
+/// What `--ci` and `--gate` add: lints that need Java, Go, helm and more. They mostly wait for downloads, and run during the build.
 pub const LINTS: &[Part] = &[
     command("lint-clients", 1, "scripts/lint/clients.sh"),
     command("lint-chart", 1, "scripts/lint/chart.sh"),
@@ -150,13 +176,24 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_a_part_needs_only_earlier_ones() {
-        for parts in [&[ALL, LINTS].concat(), QUICK] {
+        for parts in [&[ALL, LINTS].concat(), &for_ci(), QUICK] {
             let mut earlier = Vec::new();
             for part in parts {
                 assert!(!earlier.contains(&part.name), "{} is listed twice", part.name);
                 assert!(part.needs.iter().all(|need| earlier.contains(need)), "the needs of {}", part.name);
                 earlier.push(part.name);
             }
+        }
+    }
+
+    #[test]
+    fn each_shortened_part_replaces_a_full_one_on_the_same_server() {
+        for short in SHORTENED {
+            assert!(
+                ALL.iter().any(|full| (full.name, full.server) == (short.name, short.server)),
+                "{}",
+                short.name
+            );
         }
     }
 
