@@ -601,6 +601,22 @@ fn a_node_that_was_in_memory_gives_way_to_the_next_one_at_its_address() {
 }
 
 #[test]
+fn a_node_in_memory_gives_way_to_a_joiner_that_has_only_one_of_its_addresses() {
+    for addresses in [Addresses::new("host:5004", "host:15044"), Addresses::new("host:5044", "host:15004")] {
+        let (mut leader, former) = with_one_in_memory();
+        leader.pass(2);
+        commit(&mut leader);
+        leader.node.on_add_in_memory(&mut leader.world, 78, addresses.clone());
+        leader.turn();
+        commit(&mut leader);
+        let joined = answers(&mut leader);
+        let [(78, Answer::Added { id, .. })] = joined[..] else { panic!("{addresses}: {joined:?}") };
+        let members = &leader.node.members().0;
+        assert!(members[&id].is_at(&addresses) && !members.contains_key(&former), "{members:?}");
+    }
+}
+
+#[test]
 fn only_a_node_in_memory_that_is_down_gives_way() {
     let mut leader = Driven::leader_of_three();
     add_in_memory(&mut leader, 77, 3);

@@ -181,6 +181,20 @@ fn a_target_that_does_not_take_over_leaves_the_leader_leading() {
     );
 }
 
+/// The acknowledgement is due once a second. If it waited for the transfer, the raft thread would turn in a loop.
+#[test]
+fn the_capture_link_is_acknowledged_while_leadership_is_being_transferred() {
+    let mut leader = Driven::leader_of_three();
+    leader.pass(1);
+    ask(&mut leader, Some(2));
+    sealed(&mut leader, 1, OFFSET);
+    assert!(told_to_stand(&mut leader, 2));
+    assert_eq!(leader.world.capture_acknowledgements, []);
+    leader.pass(1);
+    assert!(leader.node.leadership.handover.is_transferring());
+    assert_eq!(leader.world.capture_acknowledgements, [OFFSET]);
+}
+
 #[test]
 fn a_target_that_dies_ends_the_wait_at_once() {
     let mut leader = transferring();

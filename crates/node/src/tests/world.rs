@@ -72,6 +72,8 @@ pub struct PaperWorld {
     pub captures: Vec<(String, u64)>,
     pub max_unwritten_bytes: u64,
     pub capture_stops: usize,
+    /// The offsets that were acknowledged on the capture link.
+    pub capture_acknowledgements: Vec<u64>,
     /// The kind and version of the local server.
     pub server: Option<Server>,
     /// The processes whose release the node has refused.
@@ -118,6 +120,7 @@ impl PaperWorld {
             captures: Vec::new(),
             max_unwritten_bytes: u64::MAX,
             capture_stops: 0,
+            capture_acknowledgements: Vec::new(),
             server: None,
             refused: Vec::new(),
             former: BTreeSet::new(),
@@ -371,7 +374,9 @@ impl World for PaperWorld {
         self.captured.drain(..used);
     }
 
-    fn capture_acknowledge(&mut self, _: u64) {}
+    fn capture_acknowledge(&mut self, offset: u64) {
+        self.capture_acknowledgements.push(offset);
+    }
 
     fn default_log_bytes(&self) -> u64 {
         self.default_log_bytes

@@ -1,9 +1,10 @@
-//! A log leaves a directory that cannot be renamed, as that of a removed node does. `tests/stored/recover.rs` has logs
-//! that arrive.
+//! A log leaves its directory, as that of a removed node does. Most of these directories cannot be renamed.
+//! `tests/stored/recover.rs` has logs that arrive.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use crate::support::mount::{Mount, can_mount};
@@ -93,6 +94,23 @@ fn meta_leaves_durably_before_the_other_files_and_arrives_after_them() {
         "{calls:?}"
     );
     assert_eq!(Harness::open(&path).expect("open").log.last_index(), 20);
+}
+
+/// Without the sync, a loss of power could bring a removed node back in place of the one that has joined after it.
+#[test]
+fn the_rename_of_a_plain_directory_is_synced_before_the_move_returns() {
+    let root = fast_directory();
+    let (path, kept) = (root.path().join("log"), root.path().join("log.removed-7"));
+    furnish(&path);
+    let is_synced = Arc::new(AtomicBool::new(false));
+    let (noted, moved) = (is_synced.clone(), kept.clone());
+    let disk = HookedDisk::new(Box::new(move |_, name| {
+        noted.fetch_or(name == "sync_directory" && moved.exists(), SeqCst);
+        Ok(())
+    }));
+    Directory::at(&path).move_out(disk.as_ref(), &kept).expect("moved");
+    assert!(!path.exists() && Log::exists(&kept));
+    assert!(is_synced.load(SeqCst), "no directory was synced after the rename");
 }
 
 #[test]
