@@ -27,9 +27,9 @@ build() {
     # The copied dependencies fit only today's versions. Cargo adds those of which the release needs another major version.
     cp Cargo.lock "$home/source/"
     # Few tests load this module, so optimising it would take longer than it saves.
-    for package in $(sed -n 's/^\(cluster\|linearizability\|redisraft[a-z-]*\)\.opt-level.*/\1/p' .cargo/config.toml); do
+    while read -r package; do
         [ "$TEST_PROFILE" != checks ] || unoptimised+=(--config "profile.checks.package.$package.opt-level=0")
-    done
+    done < <(sed -n 's/^\(cluster\|linearizability\|redisraft[a-z-]*\)\.opt-level.*/\1/p' .cargo/config.toml)
     # A build for tests has the same features of the dependencies.
     module="$(cd "$home/source" && CARGO_TARGET_DIR="$home/build" module_of_tests "${unoptimised[@]}")"
     mv "$module" "$home/"
