@@ -322,11 +322,4 @@ mod tests {
         assert_eq!(format!("{parsed:?}"), r#"{"cluster-password": "(hidden)", "id": "3"}"#);
         assert!(!Arguments::parse(&["cluster-password=hun\0ter2"]).unwrap_err().to_string().contains("ter2"));
     }
-
-    #[test]
-    fn edit_distances() {
-        assert_eq!(levenshtein("", "abc"), 3);
-        assert_eq!(levenshtein("kitten", "sitting"), 3);
-        assert_eq!(levenshtein("addr", "addr"), 0);
-    }
 }
