@@ -162,7 +162,8 @@ fn member_with_a_wrong_clock_is_named_and_leads_only_by_force() {
     let home = tempfile::tempdir().expect("a directory");
     let clock = Clock::build(home.path());
     let control = std::fs::OpenOptions::new().write(true).open(&clock.control).expect("the control file");
-    control.write_all_at(&(2 * HOUR_US).to_ne_bytes(), CLOCK_OFFSET_AT).expect("a few bytes");
+    // At exactly two hours, an estimate that is a moment too low would read "119 min".
+    control.write_all_at(&(2 * HOUR_US + HOUR_US / 60).to_ne_bytes(), CLOCK_OFFSET_AT).expect("a few bytes");
     let mut cluster = Cluster::start_calm(2);
     let leader = cluster.serving_leader();
     let leader = cluster.server_at(leader);
