@@ -2,6 +2,7 @@
 //! with a text and no code, so the cause is found by that text.
 
 use crate::dialogue::{NO_CLUSTER, TLS_ONLY, WRONG_CLUSTER, WRONG_TARGET};
+use crate::handshake::TOO_OLD;
 use nix::errno::Errno;
 use std::io;
 
@@ -17,6 +18,8 @@ pub enum DialFault {
     /// Another member of this cluster answers.
     OtherNode,
     OtherSecret,
+    /// Its release is refused.
+    TooOld,
     /// Only one side talks TLS, or a certificate is refused.
     Tls,
     UnknownName,
@@ -35,6 +38,7 @@ impl DialFault {
             (WRONG_CLUSTER, DialFault::OtherCluster),
             (WRONG_TARGET, DialFault::OtherNode),
             (UNKNOWN_SECRET, DialFault::OtherSecret),
+            (TOO_OLD, DialFault::TooOld),
             (TLS_ONLY, DialFault::Tls),
             (": TLS: ", DialFault::Tls),
             (NAME_TIMED_OUT, DialFault::UnknownName),

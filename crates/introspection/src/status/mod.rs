@@ -64,6 +64,7 @@ impl AssessedMember<'_> {
             Some(DialFault::OtherCluster) => "the server at its address belongs to another cluster",
             Some(DialFault::OtherNode) => "the server at its address is another node of this cluster",
             Some(DialFault::OtherSecret) => "the server at its address has another secret",
+            Some(DialFault::TooOld) => "its release is too old",
             Some(DialFault::Tls) => "the TLS handshake fails",
             Some(DialFault::UnknownName) => "its name does not resolve",
             Some(DialFault::PortClosed | DialFault::Unreachable) | None => reported.trouble.as_str(),

@@ -381,3 +381,11 @@ fn lasting_outage_is_logged_once_for_each_cause() {
     assert_eq!(during(&leaderless(), 20..95), [30]);
     assert_eq!(during(&refusing(leaderless(), &[2, 3], EMPTY), 95..200), [100]);
 }
+
+#[test]
+fn a_member_of_a_refused_release_is_to_be_upgraded_and_not_removed() {
+    let status = refusing(sound(3), &[3], &format!("host-3:16379: {}", redisraft_net::TOO_OLD));
+    assert!(text(&status).contains("its release is too old"), "{}", text(&status));
+    let advice = advised(&status);
+    assert!(advice.contains("upgrade through 0.6.0") && !advice.contains("REMOVE"), "{advice}");
+}

@@ -8,7 +8,7 @@ use redisraft_model::status::health::Problem;
 use redisraft_model::status::preflight::Ineligibility;
 use redisraft_model::status::unanswered::Unanswered;
 use redisraft_model::status::{Connection, MemberStatus};
-use redisraft_net::DialFault;
+use redisraft_net::{DialFault, TOO_OLD};
 
 impl Advice<'_> {
     pub(super) fn for_member(&self, assessed: &AssessedMember) -> Vec<Step> {
@@ -100,6 +100,12 @@ impl Advice<'_> {
                 ),
                 [],
             ),
+            Some(DialFault::TooOld) => {
+                return vec![step(
+                    format!("{addr} is refused, because {TOO_OLD}. See docs/upgrading.md"),
+                    [],
+                )];
+            }
             Some(DialFault::Tls) => step(
                 format!(
                     "Give {addr} and this node the same raft.tls-enabled, and valid certificates from an authority in \
