@@ -649,7 +649,8 @@ impl Plan {
         }
     }
 
-    /// Half of the plans with forwarding and the former release also get a gateway of that release.
+    /// Half of the plans with forwarding whose founder runs the former release also get a gateway of that release. They
+    /// have no rotation, which is how an operator shuts such a gateway out.
     pub fn set_former_release(&mut self, choice: FormerRelease, scale: &Scale) {
         let random = &mut Random::new(self.seed, 108);
         match choice {
@@ -669,12 +670,17 @@ impl Plan {
             }
         }
         self.has_former_gateway =
-            self.has(Feature::Forwarding) && self.has_former_release() && random.chance(500);
+            self.has(Feature::Forwarding) && self.former_nodes > 0 && random.chance(500);
+        if self.has_former_gateway {
+            self.rounds
+                .iter_mut()
+                .for_each(|events| events.retain(|it| !matches!(it.fault, Fault::Rotate(_))));
+        }
     }
 
     /// Whether any server runs the former release at any time.
     pub fn has_former_release(&self) -> bool {
-        self.former_nodes > 0 || self.has_former_gateway || self.kinds().contains(&OTHER_RELEASE)
+        self.former_nodes > 0 || self.kinds().contains(&OTHER_RELEASE)
     }
 
     pub fn has(&self, feature: Feature) -> bool {
