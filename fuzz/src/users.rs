@@ -14,6 +14,7 @@ use redisraft_model::shared_config::{
     self, Change, Edit, EditId, SWITCH, Scope, State, UsersAndSettings, rules,
 };
 use redisraft_model::tap::{Question, SetClasses, TapResponse};
+use redisraft_model::tickets::Presented;
 use redisraft_resp::{Reply, parse_reply};
 
 /// A form, and then a change, commands, the rules of a user, an ACL file, or a reply of `ACL GETUSER`.
@@ -63,6 +64,9 @@ fn tap(bytes: &[u8]) {
     }
     if let Some(question) = Question::decode(&words) {
         assert_eq!(Question::decode(&question.encode().each_ref().map(|it| it.as_bytes())), Some(question));
+    }
+    if let Some(presented) = Presented::decode(bytes) {
+        assert_eq!(Presented::decode(&presented.encode()), Some(presented));
     }
     let mut valid = TapResponse::default();
     valid.outline.cluster_id = "c".repeat(32);

@@ -102,7 +102,11 @@ pub fn run(arguments: &RecoverArguments, output: &mut Output) -> Result<u8, Fail
         exit_code: CLEAN,
     };
     if arguments.apply {
-        let identity = Identity { cluster_id, node_id: found.node_id, secret: random::<SECRET_BYTES>() };
+        let identity = Identity {
+            cluster_id,
+            node_id: found.node_id,
+            secret: redisraft_model::tickets::reserve(random::<SECRET_BYTES>()),
+        };
         let beginning = Beginning { identity, members, term: report.term, options: Options::default() };
         let backup = arguments.backup.as_deref();
         let Recovered { kept, others } = recovery::recover(&disk, &directory, &found, &beginning, backup)?;

@@ -138,7 +138,8 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     create(ctx, c"RAFT.SHUTDOWN", ANYTIME, |ctx, words| shutdown::shutdown_command(ctx, get().admin, words))?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading allow-busy deny-script";
     create(ctx, c"RAFT.FULL", flags, |ctx, _| {
-        ctx.reply_error(get().serving.login_refusal.take().unwrap_or(reserved_connections::REFUSAL))
+        admin::gateway_logins::run_wrapped(ctx, get().serving)
+            .unwrap_or_else(|| ctx.reply_error(reserved_connections::REFUSAL))
     })?;
     create(ctx, c"RAFT.GUARDED", c"allow-stale allow-loading", |ctx, _| script::guarded_command(ctx))?;
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading";
@@ -220,6 +221,10 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         }
         [_, verb, request @ ..] if verb.bytes() == redisraft_frontend::registry::VERB => {
             registry::serve(ctx, get().serving, request)
+        }
+        [_, verb] if verb.is("ticket") => admin::tickets::ticket_command(ctx, get().admin),
+        [_, verb, user, database, pairs @ ..] if verb.bytes() == redisraft_model::tickets::VERB => {
+            admin::tickets::admit_command(ctx, get().admin, [user, database], pairs)
         }
         _ => forwarding::leader_side::forward_command(
             ctx,

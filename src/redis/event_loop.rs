@@ -2,7 +2,7 @@
 
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
-use crate::redis::admin::{audit, group_users, logins, parting, restoring, states};
+use crate::redis::admin::{audit, gateway_logins, group_users, logins, parting, restoring, states, tickets};
 use crate::redis::clients::{
     description, forwarding, gateway, idle, listeners, long_replies, registry, reserved_connections,
     send_away, slots, tracking,
@@ -23,6 +23,7 @@ use crate::redis::sys::process::{crash_note, signals};
 use redisraft_frontend::keyspace::key_states;
 use redisraft_model::bridge::{REPORT_CONNECTION, ToLinks, ToMain, ToRuntime};
 use redisraft_model::settings::Settings;
+use redisraft_model::shared_config::ToServer;
 use redisraft_storage::halt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +51,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.views.usage.look(ctx, &state.serving.bridge);
             group_users::look(state.admin);
             state.admin.sharing.look(ctx, state.admin);
+            tickets::look(ctx, state.admin);
             restoring::look(ctx, state.admin);
         }
         Event::Connected(client) => {
@@ -147,7 +149,9 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         }
         ToMain::Sharing(message) => {
             forwarding::check_early_clients(state.serving);
-            state.admin.sharing.handle(ctx, state.admin, message)
+            let changes_users = matches!(message, ToServer::Apply(_));
+            state.admin.sharing.handle(ctx, state.admin, message);
+            changes_users.then(|| tickets::review(ctx, state.admin));
         }
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),
@@ -183,6 +187,7 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
         }
         ToMain::Changes(call, outcome) => state.serving.readers.receive(call, outcome),
         ToMain::Heard(heard) => gateway::deliver(ctx, state.serving, heard),
+        ToMain::Tickets(report) => gateway_logins::handle(ctx, state.admin, report),
         ToMain::BarrierPassed(barrier) => state.serving.follower_reads.pass(barrier),
         ToMain::Forwarded(report) if report.client == REPORT_CONNECTION => {
             state.serving.reports.on_forwarded(report)

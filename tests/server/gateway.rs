@@ -1,7 +1,7 @@
 //! Gateways: servers beside an application that are no members.
 
 use crate::certificates::{Authority, settings};
-use crate::upgrade::former_module;
+use crate::upgrade::{former_module, upgrade};
 use cluster::strict::{Manner, Strict, verify, without_errors};
 use cluster::{
     Cluster, Connection, Fault, Options, PATIENCE, Server, Setup, free_port, holds_within, seconds, serial,
@@ -175,7 +175,13 @@ fn gateways_of_both_releases_hide_an_upgrade_of_the_members_and_the_way_back() {
 /// The arguments are module files. `None` stands for the module under test.
 fn outlive_each_server(of_members: Option<PathBuf>, of_gateway: Option<PathBuf>) {
     let _serial = serial(seconds(300));
-    let mut cluster = forwarding(Options { proxied: true, library: of_members, ..Options::default() });
+    // Only a cluster that the former release has founded trusts the gateways of that release.
+    let library = of_members.or(of_gateway.clone());
+    let mut cluster = forwarding(Options { proxied: true, library, ..Options::default() });
+    for node in (0..3).filter(|_| of_gateway.is_some()) {
+        upgrade(&mut cluster, node, false);
+        wait_health(cluster.server_at(node), "ready");
+    }
     let (gateway, ids) = (ready(Setup { library: of_gateway, ..setup(&[cluster.port(0)]) }), cluster.ids());
     let (mut subscriber, mut publisher) = (gateway.connect(), gateway.connect());
     subscriber.run("SUBSCRIBE c");

@@ -3,6 +3,7 @@
 use crate::gateway::{ready, setup, wait_health};
 use crate::gateway_settings::{assert_replies, one_member};
 use cluster::{Connection, Server, Setup, module_library, seconds, serial};
+use redisraft_model::tickets::Presented;
 
 const PASSWORD: &str = "hunter2";
 
@@ -91,7 +92,7 @@ fn password_in_a_refused_transaction_is_neither_echoed_nor_logged() {
 }
 
 #[test]
-fn only_a_user_that_may_join_or_is_explicitly_granted_raft_tap_gets_the_secret() {
+fn only_a_user_that_may_join_or_is_explicitly_granted_raft_tap_may_be_a_gateway() {
     const TAP: &str = "RAFT.TAP 1 0 0 0 0 0 60000000 1 0 0 0";
     let _serial = serial(seconds(120));
     let cluster = one_member();
@@ -108,8 +109,9 @@ fn only_a_user_that_may_join_or_is_explicitly_granted_raft_tap_gets_the_secret()
         assert!(admin.run(&format!("ACL SETUSER ann reset on >a {rules}")).is_ok());
         for client in [&mut earlier, &mut cluster.connect(0)] {
             assert!(client.run("AUTH ann a").is_ok());
-            let reply = client.run(TAP);
-            let outcome = (reply.text().contains("SECRET"), reply.is_error("NOPERM"));
+            let words = TAP.split(' ').map(Vec::from).chain([Presented::default().encode()]);
+            let reply = client.call(&words.collect::<Vec<_>>()).unwrap();
+            let outcome = (reply.text().contains("GRANT"), reply.is_error("NOPERM"));
             assert_eq!(outcome, (is_allowed, !is_allowed), "{rules}");
         }
         assert_eq!(admin.run(&format!("ACL DRYRUN ann {TAP}")).is_ok(), is_allowed, "{rules}");

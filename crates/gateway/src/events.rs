@@ -5,8 +5,10 @@ use crate::probe::{self, ProbeFailure};
 use redisraft_model::bridge::{RequestId, ToLinks, ToMain};
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::settings::Settings;
+use redisraft_model::shared_config::Word;
 use redisraft_model::status::Status;
 use redisraft_model::tap::{self, Interest, Listens, Question, SetClasses, TapResponse};
+use redisraft_model::tickets::{Login, Request, Stale, Ticket};
 use redisraft_net::client::CallError;
 use redisraft_net::{BatchOutcome, Forwarded};
 use redisraft_resp::Reply;
@@ -49,10 +51,28 @@ pub struct Call {
     pub question: Question,
     /// This is sent in place of the question, and the call ends with [`Event::ClassesSet`].
     pub set_classes: Option<SetClasses>,
+    /// The last word of the command, unless the connection has carried the same word last.
+    pub presented: Arc<[u8]>,
     /// The time to connect, to log in, and for the answer beyond the question's own `wait_us`.
     pub timeout_us: u64,
     /// The call is made only when the main thread has handled all earlier messages.
     pub awaits_main_thread: bool,
+}
+
+/// A client's login, to be tried on a new connection. It ends with [`Event::LoggedIn`].
+#[derive(Debug)]
+pub struct LogIn {
+    pub address: String,
+    pub login: Login,
+    /// For each step.
+    pub timeout_us: u64,
+}
+
+/// The reply to `RAFT.FORWARD TICKET`.
+#[derive(Debug)]
+pub struct Issued {
+    pub ticket: Ticket,
+    pub alias: Word,
 }
 
 /// The answer to a [`Call`].
@@ -92,6 +112,12 @@ pub enum Event {
     SetClasses(RequestId, SetClasses),
     /// The [`Call`] for an [`Event::SetClasses`] has ended.
     ClassesSet { number: u64, result: Result<Reply, CallError> },
+    /// From the main thread.
+    Tickets(Request),
+    /// A [`LogIn`] has ended. A member of release 0.6.0 accepts a login without issuing a ticket.
+    LoggedIn(Result<Option<Issued>, CallError>),
+    /// The leader has refused a ticket. The event of the same report follows.
+    TicketRefused(Stale),
     /// A probe of the leader has ended.
     Probed { number: u64, result: Result<(), ProbeFailure> },
     /// A request that times a member has ended.
@@ -120,6 +146,12 @@ impl Event {
         }
     }
 
+    /// The event that precedes that of [`Event::of_forwarded`], if any.
+    pub fn of_refusal(report: &Forwarded) -> Option<Event> {
+        let BatchOutcome::NotSent(reason) = &report.outcome else { return None };
+        Stale::of_error(reason).map(Event::TicketRefused)
+    }
+
     /// Whether the main thread needs the report too.
     pub fn is_of_client(&self) -> bool {
         matches!(self, Event::BatchServed | Event::BatchFailed)
@@ -128,6 +160,7 @@ impl Event {
 
 pub enum Effect {
     Call(Call),
+    LogIn(LogIn),
     /// Closes the connection of this line. The answer to its call is no longer wanted.
     Close(Line),
     TellLinks(ToLinks),

@@ -1,7 +1,7 @@
 //! What a gateway knows of its cluster, and what each answer of a member changes about that.
 //!
-//! * A4 A gateway accepts answers from only one history of one cluster. The first answer with the secret determines
-//!   both.
+//! * A4 A gateway accepts answers from only one history of one cluster. The first answer with the secret, or with
+//!   a grant in its place, determines both.
 //! * A5 At a gateway, the leader's term and the version of the users never decrease, whichever member lags.
 //! * A6 A subscriber hears of every entry that is committed after its subscription once, or is disconnected.
 
@@ -16,6 +16,7 @@ use redisraft_model::status::{GatewayStatus, State, Status};
 use redisraft_model::tap::{
     self, Heard, Interest, Leader, Listens, Outline, Question, SecretUpdate, TapResponse,
 };
+use redisraft_model::tickets::{self, Since};
 use redisraft_net::PeerIdentity;
 use redisraft_storage::limits::Secret;
 
@@ -44,8 +45,13 @@ pub enum Foreign {
 
 #[derive(Default)]
 pub struct Knowledge {
-    /// The cluster's id and history (A4), and its secret.
-    cluster: Option<(String, u32, Secret)>,
+    /// The cluster's id and history (A4), and the name of its secret.
+    cluster: Option<(String, u32, u64)>,
+    /// The last secret that a member has trusted this gateway with.
+    secret: Option<Secret>,
+    since: Option<Since>,
+    /// The leader has refused the gateway's own ticket.
+    needs_grant: bool,
     next: Index,
     users: u64,
     shares_users: bool,
@@ -65,9 +71,39 @@ impl Knowledge {
     /// The next question. The caller fills in `origin`, `listens`, `interest` and `wait_us`.
     pub fn question(&self) -> Question {
         // A member names the end of its log only to a gateway that asks for the secret.
-        let known = self.cluster.as_ref().filter(|_| !self.is_skipping);
-        let secret = known.map_or(0, |(.., secret)| tap::name_of(secret));
+        let secret = if self.is_skipping || self.needs_grant { 0 } else { self.name_of_secret() };
         Question { next: self.next, secret, users: self.users, ..Question::default() }
+    }
+
+    pub fn name_of_secret(&self) -> u64 {
+        self.cluster.as_ref().map_or(0, |(.., name)| *name)
+    }
+
+    pub fn secret(&self) -> Option<&Secret> {
+        self.secret.as_ref()
+    }
+
+    pub fn since(&self) -> Since {
+        self.since.unwrap_or_default()
+    }
+
+    /// Asks for a new ticket of the gateway's own user from now on. Returns `false` if it does so already.
+    pub fn ask_for_grant(&mut self) -> bool {
+        !std::mem::replace(&mut self.needs_grant, true)
+    }
+
+    /// Gives the users of an answer aliases in place of passwords, as the server's other users have. Without any secret
+    /// that is impossible, and the answer is reduced to its outline. The member is about to send the secret then.
+    pub fn conceal(&self, response: &mut TapResponse) {
+        let given = if let SecretUpdate::Is(secret) = response.secret { Some(secret) } else { self.secret };
+        match (response.users.as_mut().filter(|_| !response.is_concealed), given) {
+            (None, _) => {}
+            (Some(users), Some(secret)) => tickets::conceal(&secret, users),
+            (Some(_), None) => {
+                let (outline, secret) = (response.outline.clone(), response.secret.clone());
+                *response = TapResponse { outline, secret, next: self.next, ..TapResponse::default() }
+            }
+        }
     }
 
     /// The first entry that the main thread has not been told of.
@@ -122,11 +158,23 @@ impl Knowledge {
         interest: Interest,
     ) -> Effects {
         let mut effects = Effects::default();
-        if let SecretUpdate::Is(secret) = response.secret {
-            let cluster_id = response.outline.cluster_id.clone();
-            self.cluster = Some((cluster_id.clone(), response.outline.history, secret));
-            effects.identity =
-                Some(PeerIdentity { cluster_id, node_id: NO_NODE, secret, other_secret: None });
+        let Outline { cluster_id, history, .. } = &response.outline;
+        let name = match &response.secret {
+            &SecretUpdate::Is(secret) => {
+                (self.secret, self.since) = (Some(secret), Some(Since::new(&secret, asked.origin, 1)));
+                let cluster_id = cluster_id.clone();
+                effects.identity =
+                    Some(PeerIdentity { cluster_id, node_id: NO_NODE, secret, other_secret: None });
+                Some(tap::name_of(&secret))
+            }
+            SecretUpdate::Withheld(grant) => {
+                self.since.get_or_insert(grant.since);
+                Some(grant.name)
+            }
+            SecretUpdate::None | SecretUpdate::NeedsLogin => None,
+        };
+        if let Some(name) = name {
+            (self.cluster, self.needs_grant) = (Some((cluster_id.clone(), *history, name)), false);
         }
         if !self.has_cluster() {
             return effects;

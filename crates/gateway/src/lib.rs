@@ -9,6 +9,7 @@
 //!    leader, users, messages, receipts <---- thread raft-tap <----- a member, by RAFT.TAP with the next index
 //!    changed keys, notifications <-----------'
 //!    a login or barrier is confirmed <---- thread raft-logins <---- the same member, after a read index
+//!    a new password is judged <-------- thread raft-tickets <------ the same member, by AUTH
 //! ```
 //!
 //! | file | job |
@@ -17,6 +18,7 @@
 //! | `knowledge.rs` | updates what the gateway knows from a member's answer |
 //! | `caches.rs` | when all keys are invalidated, and when a write has reached the caches |
 //! | `setting.rs` | `CONFIG SET notify-keyspace-events` |
+//! | `tickets.rs` | gets the tickets of its clients' logins, and gives them to the links and the tap |
 //! | `route.rs` | which member to ask |
 //! | `near/` | which member is near, by the times of its answers |
 //! | `endorser/` | holds batches of reads on the raft thread until the near member has endorsed them |
@@ -46,10 +48,11 @@ mod seeds;
 mod setting;
 #[cfg(test)]
 mod tests;
+mod tickets;
 
 pub use endorser::Endorser;
 pub use endorsing::{ENDORSING_CONNECTION, Endorsing};
-pub use events::{Answer, Call, Effect, Event, Line, View};
+pub use events::{Answer, Call, Effect, Event, Issued, Line, LogIn, View};
 pub use machine::Machine;
 pub use probe::{PROBE_CONNECTION, ProbeFailure};
 pub use runtime::{Gateway, Wants};

@@ -9,6 +9,7 @@
 //! 4. Each report of the forwarding links is passed in by [`Event::of_forwarded`], except those for the
 //!    [`crate::Endorser`].
 //! 5. [`Event::WantsChanged`] follows each change of [`View::interest`] and [`View::barrier`].
+//! 6. Each [`crate::LogIn`] ends with an [`Event::LoggedIn`].
 //!
 //! A line has one call at a time, and is closed before a call to another address.
 //!
@@ -25,14 +26,17 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::seeds::Seeds;
 use crate::setting::SettingChanges;
+use crate::tickets::Tickets;
 use redisraft_model::bridge::{ToLinks, ToMain};
 use redisraft_model::cluster::address;
 use redisraft_model::shared_config::ToServer;
 use redisraft_model::status::GatewayStatus;
-use redisraft_model::tap::{Interest, MAX_WAIT_US, Outline, Question, SecretUpdate};
+use redisraft_model::tap::{Interest, Listens, MAX_WAIT_US, Outline, Question, SecretUpdate};
+use redisraft_model::tickets::{Credential, Presented, Request, Stale};
 use redisraft_net::client::{CallError, Cause};
 use redisraft_resp::Reply;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The timeout of a call doubles with each round in which the members were too slow, at most this many times.
 const MAX_DOUBLINGS: usize = 3;
@@ -74,6 +78,8 @@ struct Tap {
     called_at_us: u64,
     /// The number and the question of the call under way.
     call: Option<(u64, Question)>,
+    /// The version of the tickets that the last call has presented.
+    tickets: u64,
 }
 
 /// The call under way on [`Line::Logins`].
@@ -120,6 +126,9 @@ pub struct Machine {
     logins: Logins,
     caches: Caches,
     setting_changes: SettingChanges,
+    tickets: Tickets,
+    /// The last word of calls, with the name of the secret and the version of the tickets that it was made of.
+    presented: Option<((u64, u64), Arc<[u8]>)>,
     /// What the tap line has found. [`Machine::publish`] adds anything else that prevents serving.
     status: GatewayStatus,
     /// The last problem of each member and seed since a sound answer.
@@ -150,6 +159,8 @@ impl Machine {
             logins: Logins::default(),
             caches: Caches::default(),
             setting_changes: SettingChanges::default(),
+            tickets: Tickets::default(),
+            presented: None,
             status: GatewayStatus { blocker: "no member has answered yet".into(), ..Default::default() },
             problems: BTreeMap::new(),
             search_until_us: None,
@@ -173,6 +184,15 @@ impl Machine {
                 self.setting_changes.push(request_id, request, view.now_us + change_timeout_us(view))
             }
             Event::ClassesSet { number, result } => self.on_classes_set(view, number, result),
+            Event::Tickets(Request::Prove { login, until_us }) => self.tickets.prove(login, until_us),
+            Event::Tickets(Request::Drop(user)) => self.tickets.remove(&user, &mut self.effects),
+            Event::LoggedIn(result) => {
+                self.tickets.on_logged_in(result, self.knowledge.secret(), view.now_us, &mut self.effects)
+            }
+            Event::TicketRefused(Stale::Of(user)) => self.tickets.on_stale(user, &mut self.effects),
+            // Only a new login can get another ticket.
+            Event::TicketRefused(Stale::Own) if self.knowledge.ask_for_grant() => drop(self.close_tap(view)),
+            Event::TicketRefused(Stale::Own) => {}
             Event::Probed { number, result } => {
                 self.prober.on_result(number, result, view.now_us, &mut self.effects)
             }
@@ -186,6 +206,7 @@ impl Machine {
         self.caches.advance(view, self.knowledge.next(), &mut self.effects);
         self.setting_changes.advance(view.now_us, &mut self.effects);
         self.advance_logins(view);
+        self.tickets.advance(&self.status.member, view.now_us, confirmation_us(view), &mut self.effects);
         self.prober.advance(view, &mut self.effects);
         self.survey.advance(view, &mut self.effects);
         if may_change_status {
@@ -203,6 +224,7 @@ impl Machine {
             Some(self.caches.deadline_us()),
             Some(self.setting_changes.deadline_us()),
             Some(self.survey.deadline_us()),
+            Some(self.tickets.deadline_us(&self.status.member)),
             self.logins.close_at_us,
             self.logins.blocker.as_ref().map(|(at_us, _)| *at_us).filter(is_unpublished),
             self.search_until_us.filter(is_unpublished),
@@ -215,7 +237,11 @@ impl Machine {
             return self.on_logins_answered(view, call, result);
         }
         let Some(tap) = &mut self.tap else { return };
-        let Some((_, asked)) = tap.call.take_if(|call| call.0 == number) else { return };
+        let Some((_, mut asked)) = tap.call.take_if(|call| call.0 == number) else { return };
+        // A6, A7: the member has left out what only a user with a newer ticket may hear.
+        if tap.tickets != self.tickets.version() {
+            (asked.listens, asked.interest) = (Listens::Nothing, Interest::default());
+        }
         let (address, stage) = (tap.address.clone(), std::mem::replace(&mut tap.stage, Stage::Answered));
         let outcome = match result {
             Ok(answer) if stage == Stage::Greeting => {
@@ -255,9 +281,18 @@ impl Machine {
             address,
             question,
             set_classes: None,
+            presented: self.presented(),
             timeout_us,
             awaits_main_thread,
         }
+    }
+
+    fn presented(&mut self) -> Arc<[u8]> {
+        let (secret, since) = (self.knowledge.name_of_secret(), self.knowledge.since());
+        let source = (secret, self.tickets.version());
+        self.presented.take_if(|(earlier, _)| *earlier != source);
+        let encode = || (source, Presented { secret, since, stubs: self.tickets.stubs() }.encode().into());
+        self.presented.get_or_insert_with(encode).1.clone()
     }
 
     fn publish(&mut self, view: &View) {
@@ -295,7 +330,15 @@ impl Machine {
             let timeout_us = (settings.election_timeout_ms * 1000) << self.doublings;
             let greets = self.knowledge.next() > 0 && self.route.failed_rounds(seeds.len()) > 0;
             let stage = if greets { Stage::Greeting } else { Stage::New };
-            self.tap = Some(Tap { address, timeout_us, stage, min_wait_us: 0, called_at_us: 0, call: None });
+            self.tap = Some(Tap {
+                address,
+                timeout_us,
+                stage,
+                min_wait_us: 0,
+                called_at_us: 0,
+                call: None,
+                tickets: 0,
+            });
         }
         let Some(tap) = self.tap.take_if(|tap| tap.call.is_none()) else { return };
         // Ask for an earlier answer from a member that may not be sound, so that another member can be tried soon.
@@ -316,7 +359,12 @@ impl Machine {
             _ => question,
         };
         let call = self.new_call(Line::Tap, tap.address.clone(), question, tap.timeout_us);
-        self.tap = Some(Tap { call: Some((call.number, question)), called_at_us: view.now_us, ..tap });
+        self.tap = Some(Tap {
+            call: Some((call.number, question)),
+            called_at_us: view.now_us,
+            tickets: self.tickets.version(),
+            ..tap
+        });
         self.effects.push(Effect::Call(call));
     }
 
@@ -346,11 +394,14 @@ impl Machine {
         asked: &Question,
         answer: Answer,
     ) -> Result<(), Problem> {
-        let Answer { response, bytes } = answer;
+        let Answer { mut response, bytes } = answer;
         self.knowledge.check(&response.outline, &view.settings.cluster_name).map_err(Problem::Foreign)?;
+        self.knowledge.conceal(&mut response);
+        let (secret, anonymous, stale) =
+            (response.secret.clone(), response.anonymous, std::mem::take(&mut response.stale));
         let (outline, needs_login) = (response.outline.clone(), response.secret == SecretUpdate::NeedsLogin);
         // The secret and the end of the log come together, when the leader has confirmed the login.
-        let has_begun = asked.next > 0 || matches!(response.secret, SecretUpdate::Is(_));
+        let has_begun = asked.next > 0 || matches!(secret, SecretUpdate::Is(_) | SecretUpdate::Withheld(_));
         let is_sound = self.knowledge.is_sound(&outline) && has_begun;
         let learned = self.knowledge.take(asked, *response, view.listens, view.interest);
         if let Some(tap) = self.tap.as_ref().filter(|_| is_sound && learned.is_current) {
@@ -382,10 +433,19 @@ impl Machine {
             true => String::new(),
             false => format!("{address} has raft.follower-proxy no: a gateway needs yes on all members"),
         };
-        self.effects.extend(learned.identity.map(|identity| Effect::TellLinks(ToLinks::Prove(identity))));
+        if let Some(identity) = learned.identity {
+            self.tickets.on_secret();
+            self.effects.push(Effect::TellLinks(ToLinks::Prove(Credential::Secret(identity))));
+        } else if let SecretUpdate::Withheld(grant) = secret {
+            self.tickets.on_grant(&outline.cluster_id, grant, &mut self.effects);
+        }
         self.prober.set_leader(self.knowledge.heard_leader(), &mut self.effects);
         self.publish(view);
         self.effects.extend(learned.to_main.into_iter().map(Effect::TellMain));
+        if self.knowledge.has_cluster() {
+            self.tickets.on_anonymous(anonymous, &mut self.effects);
+            stale.into_iter().for_each(|user| self.tickets.on_stale(user, &mut self.effects));
+        }
         if !learned.logged.is_empty() {
             self.effects.push(Effect::TellLogged(learned.logged));
         }
@@ -531,7 +591,9 @@ impl Machine {
     fn on_logins_answered(&mut self, view: &View, call: LoginsCall, result: Result<Answer, CallError>) {
         let outcome = result.map_err(Problem::Lost).and_then(|Answer { mut response, .. }| {
             self.knowledge.check(&response.outline, "").map_err(Problem::Foreign)?;
+            self.knowledge.conceal(&mut response);
             self.effects.extend(self.knowledge.take_users(&mut response).map(Effect::TellMain));
+            self.tickets.on_anonymous(response.anonymous, &mut self.effects);
             if let Some(barrier) = call.barrier.filter(|_| response.is_confirmed) {
                 self.caches.on_index(barrier, response.next);
             }

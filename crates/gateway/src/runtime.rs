@@ -1,6 +1,6 @@
 //! The threads of a gateway. They pass events to the [`Machine`] and carry its effects out, and decide nothing.
 
-use crate::{Answer, Call, Effect, Event, Line, Machine, View};
+use crate::{Answer, Call, Effect, Event, Issued, Line, LogIn, Machine, View};
 use redisraft_model::bridge::{self, AdminRequest, Bridge, ToMain, ToNode};
 use redisraft_model::replies::errors::GATEWAY;
 use redisraft_model::settings::Settings;
@@ -12,7 +12,7 @@ use redisraft_net::client::{CallError, Client, Connection, ErrorCode, Transport}
 use redisraft_net::{Encryption, Forwarded, last_addresses};
 use redisraft_resp::Reply;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
 /// How often a call of each [`Line`] checks whether it is still wanted. The tap line always waits, and is rarely closed
@@ -74,6 +74,7 @@ pub struct Gateway {
     has_earlier_deadline: Condvar,
     /// One for each [`Line`].
     workers: [Worker; 2],
+    logins: mpsc::Sender<LogIn>,
     /// Has its own lock, because the main thread must not wait for the lock of `machine`.
     wants: Mutex<Wants>,
 }
@@ -83,18 +84,24 @@ impl Gateway {
         let origin =
             getrandom::u64().map_err(|error| format!("the system gives no random numbers: {error}"))?;
         bridge.receipts.set_origin(origin);
+        let (logins, to_try) = mpsc::channel();
         let gateway = Arc::new(Gateway {
             bridge,
             settings,
             machine: Mutex::new(Machine::new(origin)),
             has_earlier_deadline: Condvar::new(),
             workers: Default::default(),
+            logins,
             wants: Mutex::default(),
         });
         gateway.step(Event::Start);
         let (tapping, confirming, timing) = (gateway.clone(), gateway.clone(), gateway.clone());
         redisraft_threads::spawn("raft-tap", move || tapping.run_line(Line::Tap))?;
         redisraft_threads::spawn("raft-logins", move || confirming.run_line(Line::Logins))?;
+        let proving = gateway.clone();
+        redisraft_threads::spawn("raft-tickets", move || {
+            to_try.iter().for_each(|it| proving.step(Event::LoggedIn(proving.log_in(&it))))
+        })?;
         redisraft_threads::spawn("raft-gateway", move || timing.run_timer())?;
         Ok(gateway)
     }
@@ -111,6 +118,7 @@ impl Gateway {
         match request {
             ToNode::Sharing(FromServer::Confirm(request)) => self.step(Event::ConfirmLogins(*request)),
             ToNode::GatewayWantsChanged => self.step(Event::WantsChanged),
+            ToNode::Tickets(request) => self.step(Event::Tickets(request.clone())),
             ToNode::Admin { request_id, request } => {
                 let edit = if let AdminRequest::Edit(edit) = request { Some(edit) } else { None };
                 match edit.and_then(SetClasses::of_edit) {
@@ -125,6 +133,7 @@ impl Gateway {
 
     /// Takes a report of the forwarding links, and passes it on if it is for the main thread.
     pub fn on_forwarded(&self, report: Forwarded) {
+        Event::of_refusal(&report).into_iter().for_each(|event| self.step(event));
         let event = Event::of_forwarded(&report);
         if event.is_of_client() {
             self.bridge.tell_main(ToMain::Forwarded(report));
@@ -149,6 +158,7 @@ impl Gateway {
         for effect in machine.step(&view, event) {
             match effect {
                 Effect::Call(call) => self.workers[call.line as usize].call(call),
+                Effect::LogIn(login) => self.logins.send(login).expect(NO_PANIC),
                 Effect::Close(line) => self.workers[line as usize].close(),
                 Effect::TellLinks(request) => self.bridge.tell_raft(request),
                 Effect::Publish(status) => self.bridge.publish(status),
@@ -192,39 +202,62 @@ impl Gateway {
         }
     }
 
-    fn call(&self, connection: &mut Option<Connection>, call: &Call) -> Result<Reply, CallError> {
+    /// `connection` comes with what it has last presented.
+    fn call(
+        &self,
+        connection: &mut Option<(Connection, Arc<[u8]>)>,
+        call: &Call,
+    ) -> Result<Reply, CallError> {
         if call.awaits_main_thread {
             self.await_main_thread();
         }
         let timeout = Duration::from_micros(call.timeout_us);
         // The connection for logins is often idle, so the member's `timeout` setting may have closed it.
-        connection.take_if(|connection| call.line == Line::Logins && connection.is_closed());
-        let connection = match connection {
+        connection.take_if(|(connection, _)| call.line == Line::Logins && connection.is_closed());
+        let (connection, presented) = match connection {
             Some(connection) => connection,
             None => {
-                let mut opened =
-                    self.client(timeout)?.resolve_and_log_in(&call.address, last_addresses::resolve)?;
+                let client = self.client(timeout, (self.settings)().credentials()?)?;
+                let mut opened = client.resolve_and_log_in(&call.address, last_addresses::resolve)?;
                 check_release(&mut opened, timeout)?;
-                connection.insert(opened)
+                connection.insert((opened, Arc::default()))
             }
         };
         let of_question = || call.question.encode().map(String::into_bytes).into();
         let arguments = call.set_classes.as_ref().map_or_else(of_question, SetClasses::encode);
         let words = [tap::COMMAND.as_bytes()].into_iter().chain(arguments.iter().map(Vec::as_slice));
-        connection.send(&words.collect::<Vec<_>>(), timeout)?;
+        let is_new = !Arc::ptr_eq(&std::mem::replace(presented, call.presented.clone()), &call.presented);
+        connection.send(&words.chain(is_new.then_some(&*call.presented)).collect::<Vec<_>>(), timeout)?;
         let is_wanted = || self.workers[call.line as usize].wanted.load(Ordering::SeqCst) == call.number;
         let timeout = timeout + Duration::from_micros(call.question.wait_us);
         connection.receive(timeout, POLL[call.line as usize], &is_wanted)
     }
 
-    fn client(&self, timeout: Duration) -> Result<Client, CallError> {
+    fn log_in(&self, LogIn { address, login, timeout_us }: &LogIn) -> Result<Option<Issued>, CallError> {
+        let timeout = Duration::from_micros(*timeout_us);
+        let mut connection =
+            self.client(timeout, None)?.resolve_and_log_in(address, last_addresses::resolve)?;
+        let mut exchange = |words: &[&[u8]]| {
+            connection.send(words, timeout)?;
+            connection
+                .receive(timeout, timeout, &|| true)?
+                .into_result()
+                .map_err(|it| CallError::of_reply(&it))
+        };
+        exchange(&[b"AUTH", &login.user, &login.password])?;
+        let reply = match exchange(&[b"RAFT.FORWARD", b"TICKET"]) {
+            Err(error) if error.code() == Some(ErrorCode::WrongArity) => return Ok(None),
+            reply => reply?,
+        };
+        let part = |at: usize| reply.elements().get(at)?.bytes();
+        let issued = || Some(Issued { ticket: part(0)?.try_into().ok()?, alias: part(1)?.into() });
+        issued().map(Some).ok_or_else(|| CallError::permanent("its ticket cannot be read"))
+    }
+
+    fn client(&self, timeout: Duration, credentials: Option<(String, String)>) -> Result<Client, CallError> {
         let encryption =
             Encryption::of(&self.bridge).ok_or_else(|| CallError::permanent("this server is stopping"))?;
-        Ok(Client {
-            tls: encryption.required().cloned(),
-            credentials: (self.settings)().credentials()?,
-            timeout,
-        })
+        Ok(Client { tls: encryption.required().cloned(), credentials, timeout })
     }
 
     fn await_main_thread(&self) {

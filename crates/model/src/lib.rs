@@ -34,4 +34,5 @@ pub mod shared_config;
 pub mod startup;
 pub mod status;
 pub mod tap;
+pub mod tickets;
 pub mod time;

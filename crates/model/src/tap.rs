@@ -7,7 +7,8 @@ use crate::records::implicit_deletions::ImplicitDeletion;
 use crate::records::notifications::Classes;
 use crate::records::receipts::{Logged, Receipt};
 use crate::server::server_description::ServerDescription;
-use crate::shared_config::{Change, CheckedRights, Edit, Scope};
+use crate::shared_config::{Change, CheckedRights, Edit, Scope, Word};
+use crate::tickets::{Since, Ticket};
 use redisraft_consensus::{Index, NodeId, Term};
 use redisraft_storage::limits::Secret;
 use redisraft_text::number;
@@ -62,7 +63,7 @@ pub struct Question {
     pub origin: u64,
     /// The first entry that the gateway has not heard of; 0 for the one after the last committed entry.
     pub next: Index,
-    /// The [`name_of`] the secret that it has.
+    /// The [`name_of`] the secret that it has, or the name that a [`Grant`] has given it.
     pub secret: u64,
     /// The version of the shared users and settings that it has.
     pub users: u64,
@@ -105,6 +106,11 @@ impl SetClasses {
         edit
     }
 
+    /// The client's command.
+    pub fn command(&self) -> [&str; 4] {
+        ["CONFIG", "SET", SetClasses::SETTING, &self.value]
+    }
+
     /// The arguments of the command.
     pub fn encode(&self) -> Vec<Vec<u8>> {
         let rights =
@@ -124,7 +130,7 @@ impl SetClasses {
     }
 }
 
-/// Tells secrets apart, and does not help to find one.
+/// Tells secrets apart, and does not help to find one. Only those who have the secret know this name.
 pub fn name_of(secret: &[u8]) -> u64 {
     let hash = Sha256::new().chain_update("tap").chain_update(secret).finalize();
     u64::from_le_bytes(hash[..8].try_into().expect("eight bytes"))
@@ -247,12 +253,32 @@ impl Heard {
     }
 }
 
+/// What a gateway gets in place of the secret: see [`crate::tickets`].
+#[derive(Clone, PartialEq, Eq)]
+pub struct Grant {
+    /// The name of the secret, for later questions.
+    pub name: u64,
+    pub since: Since,
+    /// The user as which the gateway has logged in.
+    pub user: Word,
+    pub ticket: Ticket,
+}
+
+/// Whether a member serves a client without a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Anonymous {
+    Refused,
+    /// With the ticket of the user `default`.
+    Served(Ticket),
+}
+
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum SecretUpdate {
     /// The gateway has the one that the member uses, or must ask again.
     #[default]
     None,
     Is(Secret),
+    Withheld(Grant),
     /// It has changed since this connection's first question. Only a new login gets it.
     NeedsLogin,
 }
@@ -262,6 +288,7 @@ impl std::fmt::Debug for SecretUpdate {
         formatter.write_str(match self {
             SecretUpdate::None => "None",
             SecretUpdate::Is(_) => "Is(not shown)",
+            SecretUpdate::Withheld(_) => "Withheld(not shown)",
             SecretUpdate::NeedsLogin => "NeedsLogin",
         })
     }
@@ -274,6 +301,12 @@ pub struct TapResponse {
     /// The shared users and settings, if the member has a later version than the gateway: all of them, or those that have
     /// changed since the version of the question.
     pub users: Option<Change>,
+    /// `users` has aliases in place of passwords.
+    pub is_concealed: bool,
+    /// `None` from a member that trusts the gateway.
+    pub anonymous: Option<Anonymous>,
+    /// The users whose tickets the member refuses.
+    pub stale: Vec<Word>,
     /// The member's users are at least those of a moment after the question.
     pub is_confirmed: bool,
     /// The answer covers the entries from the question's `next` up to the one before this.
@@ -330,8 +363,20 @@ impl TapResponse {
         match &self.secret {
             SecretUpdate::None => {}
             SecretUpdate::Is(secret) => line(&mut out, "SECRET", &[], &[secret]),
+            SecretUpdate::Withheld(Grant { name, since, user, ticket }) => {
+                line(&mut out, "GRANT", &[*name, since.index, since.signature], &[user, ticket])
+            }
             SecretUpdate::NeedsLogin => line(&mut out, "LOGIN", &[], &[]),
         }
+        if self.is_concealed {
+            line(&mut out, "CONCEALED", &[], &[]);
+        }
+        match &self.anonymous {
+            None => {}
+            Some(Anonymous::Refused) => line(&mut out, "CLOSED", &[], &[]),
+            Some(Anonymous::Served(ticket)) => line(&mut out, "OPEN", &[], &[ticket]),
+        }
+        self.stale.iter().for_each(|user| line(&mut out, "STALE", &[], &[user]));
         self.users.iter().for_each(|users| line(&mut out, "USERS", &[], &[&users.encode()]));
         for heard in &self.heard {
             match heard {
@@ -395,6 +440,18 @@ impl TapResponse {
                     address: text(4)?,
                 }),
                 b"SECRET" => response.secret = SecretUpdate::Is(line.argument(1)?.try_into().ok()?),
+                b"GRANT" => {
+                    response.secret = SecretUpdate::Withheld(Grant {
+                        name: line.number(1)?,
+                        since: Since { index: line.number(2)?, signature: line.number(3)? },
+                        user: bytes(4)?,
+                        ticket: line.argument(5)?.try_into().ok()?,
+                    })
+                }
+                b"CONCEALED" => response.is_concealed = true,
+                b"CLOSED" => response.anonymous = Some(Anonymous::Refused),
+                b"OPEN" => response.anonymous = Some(Anonymous::Served(line.argument(1)?.try_into().ok()?)),
+                b"STALE" => response.stale.push(bytes(1)?),
                 b"LOGIN" => response.secret = SecretUpdate::NeedsLogin,
                 b"USERS" => response.users = Some(Change::decode(line.argument(1)?)?),
                 b"MESSAGE" => response.heard.push(Heard::Message {
@@ -482,7 +539,15 @@ mod tests {
         let message = Heard::Message { is_sharded: true, channel: b"c".into(), payload: b"\r\n".into() };
         let response = TapResponse {
             outline,
-            secret: SecretUpdate::Is([9; 32]),
+            secret: SecretUpdate::Withheld(Grant {
+                name: 1,
+                since: Since { index: 2, signature: 3 },
+                user: b"gateway".into(),
+                ticket: [9; 32],
+            }),
+            is_concealed: true,
+            anonymous: Some(Anonymous::Served([8; 32])),
+            stale: vec![b"ann".into()],
             users: Some(Change { version: 1, is_whole: true, ..Change::default() }),
             is_confirmed: true,
             next: 8,

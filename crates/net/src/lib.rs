@@ -68,7 +68,7 @@ pub use event::Event;
 pub use feed::changes_no_stream;
 pub use forwarding::{
     Aside, BatchOutcome, DECLINED, Forward, Forwarded, ForwardedSession, MEMBER_CONNECTIONS, ONLY_FOR_NODES,
-    challenge, proof, proven_secret,
+    admission, challenge, is_proof_of, proof, proven_secret,
 };
 pub use forwarding::{
     BatchName, Bounds, Delimiter, Endorsement, Framing, Harm, PoisonCommand, ReplySize, Tag, hexadecimal,

@@ -17,6 +17,7 @@ use crate::tls::{Encryption, Tls};
 use crate::{CaptureBuffer, CaptureRequest, Event, LinkError, OutFrame, PeerIdentity, PeerStats, Rejections};
 use bytes::Bytes;
 use mio::{Events, Poll, Token, Waker};
+use redisraft_model::tickets::Credential;
 use redisraft_storage::halt::AtWork;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -178,13 +179,13 @@ impl Links {
     /// Goes on as the same node with other secrets. Nobody stays connected to it by a secret that it has dropped.
     pub fn change_secrets(&mut self, identity: PeerIdentity) {
         self.acceptor.change_secrets(identity.clone(), &mut self.reactor);
-        self.forwarder.change_secrets(identity.clone());
+        self.forwarder.change_credential(Credential::Secret(identity.clone()));
         self.dialler.change_secrets(identity);
     }
 
-    /// Sets the identity of a gateway, which has no peers. Its connections stay.
-    pub fn forward_as(&mut self, identity: PeerIdentity) {
-        self.forwarder.change_secrets(identity);
+    /// Sets the credential of a gateway, which has no peers. Its connections stay.
+    pub fn forward_as(&mut self, credential: Credential) {
+        self.forwarder.change_credential(credential);
     }
 
     /// Whether a forwarded command or transaction depends on a proof of another secret than the one in use.
@@ -259,6 +260,11 @@ impl Links {
     /// The protocol version spoken with this peer, or the oldest version if its link was never up.
     pub fn peer_version(&self, id: u64) -> u32 {
         self.dialler.version(id).max(OLDEST_VERSION)
+    }
+
+    /// Whether the peer has named the oldest version in a handshake.
+    pub fn is_of_last_release(&self, id: u64) -> bool {
+        self.dialler.version(id) == OLDEST_VERSION
     }
 
     /// The incarnation of this process.

@@ -6,6 +6,7 @@ use redisraft_model::status::latencies::Times;
 use redisraft_model::status::{
     Connection, HandoverStatus, Latency, LogStatus, MemberStatus, StageLatencies, State, Status,
 };
+use redisraft_model::tickets;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -238,6 +239,9 @@ impl Node {
             addresses: Some(self.membership.own_addresses.clone()),
             join_blocker: String::new(),
             is_rotating_secret: self.rotation.secrets().other().is_some(),
+            has_former_member: self.has_former_member(world),
+            trusts_gateways: self.has_former_member(world)
+                || !tickets::is_reserved(&self.rotation.secrets().used()),
             term: self.raft.term(),
             vote: self.raft.vote(),
             leader_id: leader,

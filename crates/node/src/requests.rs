@@ -30,7 +30,7 @@ impl Node {
                 self.readers.forget(client);
                 self.taps.forget(client);
             }
-            ToNode::GatewayWantsChanged => unreachable!("a gateway has no node"),
+            ToNode::GatewayWantsChanged | ToNode::Tickets(_) => unreachable!("a gateway has no node"),
             ToNode::Watched(request_id, question) => self.watches.ask(request_id, question),
             ToNode::Vouch(job_token) => self.on_vouch(world, job_token),
             ToNode::Reload { epoch } => self.server.on_reload(epoch),

@@ -45,6 +45,11 @@ pub trait World {
     }
     /// Queues a frame; it may be lost.
     fn send_encoded(&mut self, to: NodeId, frame: Encoded);
+    /// Whether `peer` has said that it is of the last release. [`World::peer_version`] assumes that of a silent peer.
+    fn is_of_last_release(&self, peer: NodeId) -> bool {
+        self.peer_version(peer) == OLDEST_VERSION
+    }
+
     /// Encodes and queues a frame, unless its kind is newer than the protocol version spoken with `to`.
     fn send(&mut self, to: NodeId, frame: Frame) {
         let frame = frame.encode();

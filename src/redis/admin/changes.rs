@@ -1,20 +1,25 @@
 //! `RAFT.CHANGES` and `RAFT.TAP`: blocks each reader until the raft thread has its answer.
 
 use crate::redis::acl;
-use crate::redis::admin::{Admin, logins, replies, requests};
+use crate::redis::admin::this_server::ThisServer;
+use crate::redis::admin::{Admin, logins, replies, requests, tickets};
 use crate::redis::clients::readers::{self, Reader};
+use crate::redis::clients::tickets::UNPROVEN;
 use crate::redis::clients::{Serving, description};
 use crate::redis::sys::api::blocked::Blocked;
-use crate::redis::sys::api::{Ctx, Done, Str};
+use crate::redis::sys::api::users::User;
+use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use redisraft_admin::changes;
+use redisraft_frontend::gateways::audience::{Audience, Member};
 use redisraft_frontend::gateways::tap_rights;
 use redisraft_model::bridge::changes::{Call, ChangesOutcome};
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft_model::replies::errors::LOADING;
 use redisraft_model::tap;
+use redisraft_model::tickets::Presented;
 
 struct Administrator {
-    state: &'static Serving,
+    state: &'static Admin,
     /// Whether this cluster was a group at the call.
     is_group: bool,
 }
@@ -23,8 +28,8 @@ impl Reader for Administrator {
     fn answer(self: Box<Self>, blocked: Blocked, outcome: ChangesOutcome) {
         let Administrator { state, is_group } = *self;
         blocked.wake(move |ctx, words| match outcome {
-            ChangesOutcome::TapResponse(response) => send_response(ctx, state, words, response, is_group),
-            outcome => send(ctx, state, words, &outcome, is_group),
+            ChangesOutcome::TapResponse(response) => send_response(ctx, state, words, &response, is_group),
+            outcome => send(ctx, state.serving, words, &outcome, is_group),
         });
     }
 
@@ -45,12 +50,25 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     if !state.serving.readers.has_called(ctx.client_id()) && withholds_tap(ctx) {
         return ctx.reply_error(tap_rights::REFUSAL);
     }
-    let arguments = Vec::from_iter(words[1..].iter().map(|word| word.bytes()));
+    let mut arguments = Vec::from_iter(words[1..].iter().map(|word| word.bytes()));
+    if let Some(presented) = arguments.last().and_then(|word| Presented::decode(word)) {
+        ctx.redact(arguments.len());
+        arguments.pop();
+        state.serving.tickets.audiences.borrow_mut().entry(ctx.client_id()).or_default().present(presented);
+    }
     if let Some(request) = tap::SetClasses::decode(&arguments) {
         return set_classes(ctx, state, &request);
     }
     match tap::Question::decode(&arguments) {
-        Some(question) => ask(ctx, state, words, |call| ToNode::Tap(call, question)),
+        // A server without a node gives its usual answer, and `send_response` sends no other.
+        Some(question) => match tickets::with_audience(ctx, state, |it, member| it.ask(member, question)) {
+            Some(Err(error)) => ctx.reply_error(error),
+            asked => {
+                let question =
+                    asked.and_then(Result::ok).unwrap_or(tap::Question { confirms: true, ..question });
+                ask(ctx, state, words, |call| ToNode::Tap(call, question))
+            }
+        },
         // That is the length of a question of release 0.4.
         None if arguments.len() == 7 => ctx.reply_error(&format!("ERR {}", redisraft_net::TOO_OLD)),
         None => ctx.reply_error("ERR RAFT.TAP is for gateways: programs read the log by RAFT.CHANGES"),
@@ -60,6 +78,18 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 fn set_classes(ctx: &Ctx, state: &'static Admin, request: &tap::SetClasses) -> Done {
     if withholds_tap(ctx) {
         return ctx.reply_error(tap_rights::REFUSAL);
+    }
+    let user = request.checked_rights.as_ref().map(|rights| &rights.user[..]);
+    let may_set = |user: User| OwnedStr::with(&request.command(), |words| user.may_run(ctx, words));
+    let is_allowed = |audience: &mut Audience, member: &Member<ThisServer>| {
+        audience.is_trusted(member)
+            || user.is_some_and(|it| {
+                audience.speaks_for(member, it) && User::named(OwnedStr::new(it)).is_some_and(may_set)
+            })
+    };
+    if tickets::with_audience(ctx, state, is_allowed) != Some(true) {
+        // A gateway asks again if its own server allows the command, as its ticket may be on the way.
+        return ctx.reply_error(user.map_or(UNPROVEN, |_| tap::SetClasses::OUTDATED));
     }
     let reply = |ctx: &Ctx, answer| match answer {
         Answer::Outdated => ctx.reply_error(tap::SetClasses::OUTDATED),
@@ -85,7 +115,7 @@ fn ask(ctx: &Ctx, state: &'static Admin, words: &[&Str], request: impl FnOnce(Ca
     let Some(blocked) = Blocked::new(ctx) else {
         return ctx.reply_error(&format!("ERR {}", requests::SUBSCRIBED));
     };
-    let reader = Box::new(Administrator { state: state.serving, is_group });
+    let reader = Box::new(Administrator { state, is_group });
     let call = state.serving.readers.begin(ctx.client_id(), blocked, reader);
     state.serving.bridge.tell_raft(request(call));
     Done
@@ -97,10 +127,14 @@ fn withholds_tap(ctx: &Ctx) -> bool {
 
 /// Sends the answer, with the description of this server, which only the main thread knows. A witness has no map of
 /// slots, so it sends no description.
-fn send_response(ctx: &Ctx, state: &Serving, words: &[&Str], mut response: Vec<u8>, is_group: bool) -> Done {
+fn send_response(ctx: &Ctx, admin: &Admin, words: &[&Str], response: &[u8], is_group: bool) -> Done {
+    let state = admin.serving;
     if withholds_tap(ctx) {
         return ctx.reply_error(tap_rights::REFUSAL);
     }
+    let Some(mut response) = tickets::screen(ctx, admin, response) else {
+        return send(ctx, state, words, &ChangesOutcome::NoNode, is_group);
+    };
     if !state.bridge.status().node_role.is_witness {
         tap::append_server(&mut response, &description::of_this_server(ctx, state));
     }

@@ -1,7 +1,7 @@
 //! `RAFT.DENIED <command>`: the wrapper of what the server must not run. The module refuses it, or does it in its own way.
 
 use crate::redis::admin::{Admin, import, reload};
-use crate::redis::clients::{listeners, transactions};
+use crate::redis::clients::{gateway_logins, listeners, transactions};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::{Ctx, Done, Str};
 use crate::redis::sys::internals::sender;
@@ -16,6 +16,9 @@ pub fn denied_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
         return ctx.reply_error(&error);
     }
     let command = words.get(1..).unwrap_or_default();
+    if let Some(error) = gateway_logins::refusal(state.serving, ctx.client_id(), || command.to_vec()) {
+        return ctx.reply_error(error);
+    }
     if command.first().is_some_and(|name| name.bytes().eq_ignore_ascii_case(b"exec")) {
         return transactions::deny_transaction(ctx, state.serving);
     }

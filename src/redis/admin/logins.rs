@@ -5,12 +5,11 @@ use crate::redis::admin::this_server::ThisServer;
 use crate::redis::clients::Serving;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{self, Ctx, OwnedStr, Str, client_list, timers};
+use crate::redis::sys::api::{self, Ctx, OwnedStr, client_list, timers};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::client_list::Client;
-use redisraft_frontend::gateways;
 use redisraft_frontend::shared_config::Local;
 use redisraft_frontend::shared_config::logins::{Attempt, Connections};
 use redisraft_model::bridge::{Answer, RequestId, ToNode};
@@ -49,6 +48,9 @@ impl Connections for Serving {
 
 pub fn connected(state: &Serving, client: u64) {
     state.logins.borrow_mut().connected(client, state.may_share_users());
+    if state.gateway.is_some() {
+        state.gateway_logins.logins.borrow_mut().connected(client);
+    }
 }
 
 /// Notes a client's command before the server runs it. Returns whether the command must be refused with [`ENDED`].
@@ -72,18 +74,6 @@ fn is_refused(state: &Serving, command: &Filtered, name: &[u8]) -> bool {
         logins.attempts(state, client, &attempt, state.may_share_users());
     }
     false
-}
-
-/// Whether this server is a gateway that cannot judge the password of an `AUTH` or `HELLO`. Keeps the error for the wrapper.
-pub fn cannot_judge(ctx: &Ctx, state: &Admin, command: &[&Str]) -> bool {
-    if state.serving.gateway.is_none() {
-        return false;
-    }
-    let words: Vec<_> = command.iter().map(|word| word.bytes()).collect();
-    let (status, server) = (state.serving.bridge.status(), ThisServer { ctx, state });
-    let refusal = gateways::refusal_of_login(&words, &status, &state.sharing.local(), &server);
-    state.serving.login_refusal.set(refusal);
-    refusal.is_some()
 }
 
 /// Asks the raft thread about the logins of this turn.
@@ -164,7 +154,7 @@ fn close_when_answered(ctx: &Ctx, state: &'static Admin, mut clients: Vec<u64>) 
     }
 }
 
-fn close(state: &Serving, client: u64) {
+pub fn close(state: &Serving, client: u64) {
     if symbols::is_connected(client) {
         // A command that has waited may still be woken in this turn.
         state.clients.change(client, |client| client.is_closing = true);

@@ -10,6 +10,7 @@ pub mod denied;
 pub mod existing_data;
 pub mod form;
 pub mod founding;
+pub mod gateway_logins;
 pub mod group_users;
 pub mod groups;
 pub mod import;
@@ -32,6 +33,7 @@ pub mod shutdown;
 pub mod states;
 pub mod takeover;
 pub mod this_server;
+pub mod tickets;
 pub mod watches;
 
 use crate::redis::clients::Serving;

@@ -1,6 +1,7 @@
 //! `RAFT.FORWARD "WATCHED SINCE" <index> <key> ..`: a node has watched these keys for its client at an earlier leader, and has just
 //! watched them here. See `frontend/forwarding/sender/replay.rs`.
 
+use crate::redis::acl;
 use crate::redis::admin::{Admin, requests};
 use crate::redis::clients::forwarding::leader_side::redirection_for_node;
 use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, timers};
@@ -15,6 +16,10 @@ pub fn since_command(ctx: &Ctx, state: &'static Admin, index: &Str, keys: &[&Str
     let (serving, client) = (state.serving, ctx.client_id());
     if let Some(error) = redirection_for_node(serving, client) {
         return ctx.reply_error(&error);
+    }
+    let watch = OwnedStr::new("WATCH");
+    if acl::refusal(ctx, &[&[&*watch], keys].concat()).is_some() {
+        return fail_transaction(ctx);
     }
     // A paused server does not delete a key that has expired, so the log would not tell.
     let Some(since) = redisraft_text::number(index.bytes()).filter(|_| !api::is_paused()) else {

@@ -12,6 +12,7 @@ pub mod foreign;
 pub mod forwarding;
 pub mod gate;
 pub mod gateway;
+pub mod gateway_logins;
 pub mod idle;
 pub mod keys;
 pub mod listeners;
@@ -30,6 +31,7 @@ pub mod scans;
 pub mod self_test;
 pub mod send_away;
 pub mod slots;
+pub mod tickets;
 pub mod tracking;
 pub mod transactions;
 pub mod wait;
@@ -67,8 +69,8 @@ pub struct Serving {
     pub clients: Clients,
     pub reserved_connections: ReservedConnections,
     pub logins: RefCell<Logins>,
-    /// The error for the login that the filter has just wrapped.
-    pub login_refusal: Cell<Option<&'static str>>,
+    pub gateway_logins: gateway_logins::State,
+    pub tickets: tickets::Tickets,
     /// The server has the cluster's users, or knows that they will come.
     pub shares_users: Cell<bool>,
     pub waiters: wait::Waiters,
@@ -133,7 +135,8 @@ impl Serving {
             clients: Default::default(),
             reserved_connections: Default::default(),
             logins: Default::default(),
-            login_refusal: Default::default(),
+            gateway_logins: gateway_logins::State::new(),
+            tickets: Default::default(),
             shares_users: Default::default(),
             waiters: Default::default(),
             wind_down: Default::default(),
@@ -227,6 +230,8 @@ impl Serving {
         self.fieldsets.borrow_mut().forget(client);
         self.gateway.iter().for_each(|subscribers| subscribers.forget(client));
         self.logins.borrow_mut().forget(client);
+        self.gateway_logins.forget(client);
+        self.tickets.forget(client);
         self.reports.forget(client);
         self.pause.forget(client);
         self.wind_down.workers.forget(client);

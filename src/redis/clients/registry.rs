@@ -1,5 +1,6 @@
 //! Carries out on the real server what `frontend/registry/` decides.
 
+use crate::redis::clients::tickets::UNPROVEN;
 use crate::redis::clients::{Serving, long_replies};
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
@@ -272,8 +273,8 @@ pub fn look(state: &Serving) {
     state.bridge.findings.set_gateways(gateways.unwrap_or_default());
 }
 
-/// `RAFT.FORWARD <VERB> ..` of another server. With `raft.follower-proxy yes` its proof lets it act as any user, so these
-/// requests give it no further right.
+/// `RAFT.FORWARD <VERB> ..` of another server. With `raft.follower-proxy yes` a member may act as any user, so these
+/// requests give it no further right. A gateway is answered if one of its users could ask the same.
 pub fn serve(ctx: &Ctx, state: &Serving, words: &[&Str]) -> Done {
     let client = ctx.client_id();
     if !state.forwarding.nodes.is_proven(client) {
@@ -298,6 +299,7 @@ pub fn serve(ctx: &Ctx, state: &Serving, words: &[&Str]) -> Done {
             state.reports.registry.borrow_mut().set_lines(client, lines);
             ctx.reply_status("OK")
         }
+        Some(request) if !state.tickets.allow_any(ctx, &[&request.command()]) => ctx.reply_error(UNPROVEN),
         Some(_) if state.is_in_command() => ctx.reply_error(BUSY),
         Some(Request::Pubsub(_) | Request::Clients) if !state.gate.is_open() => ctx.reply_error(NOT_LEADING),
         Some(Request::Pubsub(query)) => {

@@ -1,8 +1,8 @@
 //! Answers the questions of `frontend/dispatch/` about a command that the filter sees.
 
 use crate::redis::acl;
-use crate::redis::admin::{Admin, logins};
-use crate::redis::clients::{Serving, listeners, registry};
+use crate::redis::admin::Admin;
+use crate::redis::clients::{Serving, gateway_logins, listeners, registry};
 use crate::redis::config::server_settings;
 use crate::redis::introspection::topology;
 use crate::redis::sys::api::{self, users};
@@ -44,6 +44,11 @@ pub fn is(
                 > 0
         }),
         Fact::IsForwarded | Fact::IsStopped | Fact::IsAdapted | Fact::IsWithheld => false,
+        Fact::IsUnsupported
+            if client.is_some_and(|id| gateway_logins::refusal(state, id, || command.words()).is_some()) =>
+        {
+            true
+        }
         Fact::IsUnsupported => refusals::is_refused(class, word, |fact| match fact {
             refusals::Fact::IsRemoved => listeners::is_removed(state),
             refusals::Fact::HasLeft => state.slots.checker.has_left(),
@@ -105,7 +110,6 @@ pub fn of_local(admin: &'static Admin, command: &Filtered, fact: local::Fact) ->
         local::Fact::IsGroup => state.slots.is_group(),
         local::Fact::IsPlain => topology::looks(state, command.sender_id()).is_plain,
         local::Fact::ThreadsFindKeys => server_settings::threads_find_keys(),
-        local::Fact::CannotJudgeLogin => logins::cannot_judge(state.context, admin, &command.words()),
         local::Fact::WithholdsTap => acl::withholds_tap(state.context, command.word(2).unwrap_or_default()),
         local::Fact::WaitsElsewhere(client) => state.forwarding.may_wait_for_key(client),
         local::Fact::WasServed(client) => state.blocking.was_served(client),

@@ -28,7 +28,7 @@
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |
 //! | `RAFT.PSYNC <secret> ..` of the capture link | `PSYNC ..` |
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `frontend/clients/reserved_connections.rs` |
-//! | a login that a gateway cannot judge | `RAFT.FULL AUTH ..`: see `frontend/gateways/mod.rs` |
+//! | a login at a gateway | the same with an alias for its password, or `RAFT.FULL ..`, which asks a member: see `frontend/gateways/logins.rs` |
 //! | on a gateway: `SHUTDOWN SAVE` | `SHUTDOWN NOSAVE` |
 //! | `ACL DRYRUN <user> RAFT.TAP`, if the module would refuse that | the same for `RAFT.NODE` |
 //! | of a client whose login has ended | a name that the server refuses: see `frontend/shared_config/logins.rs` |

@@ -1,6 +1,7 @@
 //! Changes the words of a command, as the table in `mod.rs` lists it.
 
 use super::{Filter, facts};
+use crate::redis::admin::gateway_logins;
 use crate::redis::clients::{Serving, listeners};
 use crate::redis::sys::api::{OwnedStr, client_list};
 use crate::redis::sys::callbacks::filter::Filtered;
@@ -12,6 +13,7 @@ use redisraft_frontend::dispatch::refusals::{FOLLOWS_PAUSE, denial};
 use redisraft_frontend::gateways::tap_rights;
 use redisraft_frontend::once;
 use redisraft_frontend::shared_config::IN_TRANSACTION;
+use redisraft_frontend::shared_config::logins::Attempt;
 
 /// Does nothing without arguments. The module refuses to load without this command.
 pub const NO_OPERATION: &str = "REPLCONF";
@@ -49,6 +51,12 @@ fn rewrite_local(filter: &Filter, command: &mut Filtered, class: Class) -> bool 
         while let Some(at) = (1..command.count()).find(|at| command.has(*at, "save")) {
             command.replace(at, &OwnedStr::new("NOSAVE"));
         }
+    }
+    if class == Class::Local
+        && filter.serving.gateway.is_some()
+        && command.word(0).is_some_and(Attempt::is_made_by)
+    {
+        return gateway_logins::rewrite(filter.admin, command);
     }
     let rewrite =
         local::rewrite(class, |at| command.word(at), |fact| facts::of_local(filter.admin, command, fact));

@@ -6,8 +6,9 @@ use super::proxy::address;
 use super::{RELEASES, Release, recordings};
 use cluster::{PATIENCE, Value, parse_info, seconds, serial, wait_for};
 use redisraft_model::records::receipts::Logged;
-use redisraft_model::tap::{Heard, TapResponse};
+use redisraft_model::tap::{Heard, TapResponse, name_of};
 use redisraft_resp::{Reply, parse_long_reply};
+use redisraft_storage::log::Reader;
 use std::path::{Path, PathBuf};
 
 pub const CLUSTER_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -124,9 +125,11 @@ pub fn tap_whole_log(nodes: &Nodes, log: &str, interest: &str) -> (Vec<Heard>, V
     let origin = u64::from_str_radix(origin, 16).unwrap();
     let committed: u64 =
         parse_info(&nodes.order(SOURCE, "INFO raft").text())["raft_commit_index"].parse().unwrap();
+    // Only one who has the secret may read the past.
+    let secret = name_of(&Reader::open(&nodes.log(SOURCE)).unwrap().meta().secret);
     let (mut next, mut heard, mut logged) = (1, Vec::new(), Vec::new());
     wait_for("news of all committed entries", PATIENCE, || {
-        let question = format!("RAFT.TAP {origin} {next} 0 0 2 0 60000000 1 {interest}");
+        let question = format!("RAFT.TAP {origin} {next} {secret} 0 2 0 60000000 1 {interest}");
         let Value::Bulk(answer) = nodes.order(SOURCE, &question) else { panic!("no bulk string") };
         let response = TapResponse::decode(&answer).unwrap();
         heard.extend(response.heard);

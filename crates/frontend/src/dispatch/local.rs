@@ -31,8 +31,6 @@ pub enum Fact {
     WasServed(u64),
     /// This client has a forwarded command that may wait for a key.
     WaitsElsewhere(u64),
-    /// This server is a gateway, and cannot judge the password of this `AUTH` or `HELLO`.
-    CannotJudgeLogin,
     /// The module refuses `RAFT.TAP` to the user that this `ACL DRYRUN` names.
     WithholdsTap,
 }
@@ -103,10 +101,6 @@ fn wrapper<'w>(
             Some("RAFT.ACL")
         }
         Class::Local if has(0, "config") && has(1, "rewrite") => Some("RAFT.ACL"),
-        // `RAFT.FULL` is used because, unlike the other wrappers, it needs no login.
-        Class::Local if (has(0, "auth") || has(0, "hello")) && is(Fact::CannotJudgeLogin) => {
-            Some("RAFT.FULL")
-        }
         Class::Local if Unblock::of(&word).is_some_and(|it| is(Fact::WaitsElsewhere(it.client))) => {
             may_wrap().then_some("RAFT")
         }

@@ -1,25 +1,20 @@
-//! Recognizes the commands and logins to which a gateway's own server would give a wrong or partial answer.
+//! Recognizes the commands to which a gateway's own server would give a wrong or partial answer.
 //!
-//! A gateway looks like a plain master. But its own dataset is empty, it learns of the cluster's users with a delay,
-//! and it reaches only one group.
+//! A gateway looks like a plain master. But its own dataset is empty, it does not know the cluster's passwords
+//! (`logins.rs`), and it reaches only one group. `tickets.rs`, `audience.rs` and `tap_rights.rs` are a member's side.
 
+pub mod audience;
+pub mod logins;
 pub mod member_settings;
 pub mod notified;
 pub mod recorder;
 pub mod tap_rights;
+pub mod tickets;
 
 use crate::command_table::{Class, Known, Step};
-use crate::keyspace::Commands;
-use crate::shared_config::Local;
-use crate::shared_config::logins::Attempt;
 use redisraft_model::server::server_description::ServerDescription;
-use redisraft_model::shared_config::rules;
-use redisraft_model::status::{State, Status};
-use redisraft_resp::Reply;
+use redisraft_model::status::Status;
 use redisraft_text::echo;
-
-const AWAITS_USERS: &str = "LOADING this gateway has not yet got the users of its cluster from a member";
-const UNKNOWN_RULES: &str = "ERR this gateway's server does not know an ACL rule of this user: give it the version and modules of the members";
 
 /// The settings whose option `save` makes a signal write a dump.
 pub const SHUTDOWN_SETTINGS: [&str; 2] = ["shutdown-on-sigint", "shutdown-on-sigterm"];
@@ -77,34 +72,4 @@ pub fn refusal_of_partial(name: &[u8], status: &Status) -> Option<String> {
     Some(format!(
         "ERR {name} covers all keys, but this gateway reaches only one of several groups: send it to a member of each group"
     ))
-}
-
-/// The error for an `AUTH` or `HELLO` whose password the server would call wrong, although it may be right.
-pub fn refusal_of_login(
-    words: &[&[u8]],
-    status: &Status,
-    shared: &Local,
-    server: &impl Commands,
-) -> Option<&'static str> {
-    // The status reports that users are shared a moment before the server has those users.
-    let awaits_users = !shared.state().is_on() && (status.state != State::Up || status.shares_config);
-    Attempt::all_of(|at| words.get(at).copied()).into_iter().find_map(|attempt| {
-        let Attempt::Password { user, password } = attempt else { return None };
-        let proof = rules::of_password(password);
-        if awaits_users {
-            let own = server.call(0, &[b"ACL", b"GETUSER", user]).unwrap_or(Reply::Nil);
-            return (!accepts(&own, &proof[1..], words.len() > 2)).then_some(AWAITS_USERS);
-        }
-        let refused = shared.state().users.get(user).filter(|_| shared.refuses(user))?;
-        (rules::is_on(&refused.rules) && rules::accepts(&refused.rules, &[&proof])).then_some(UNKNOWN_RULES)
-    })
-}
-
-/// Whether the server accepts the password with this hash for `user`, a reply of `ACL GETUSER`. `AUTH <password>` without
-/// a name fails if the default user needs no password.
-fn accepts(user: &Reply, hash: &[u8], is_named: bool) -> bool {
-    let has = |field, wanted: &[u8]| {
-        user.field(field).is_some_and(|list| list.elements().iter().any(|it| it.bytes() == Some(wanted)))
-    };
-    has("flags", b"on") && (has("passwords", hash) || is_named && has("flags", b"nopass"))
 }

@@ -1,13 +1,14 @@
 //! Decides who may use `RAFT.TAP`, beyond the server's own check.
 //!
-//! The command gives its caller the cluster's secret. A rule such as `+@all -raft.node` was written to withhold that secret,
+//! While a cluster trusts its gateways, the command gives them the cluster's secret. A rule such as `+@all -raft.node` was written to withhold that secret,
 //! and may be older than the command. So a category alone does not grant `RAFT.TAP`.
 
 use redisraft_resp::Reply;
 
 /// A user that may run this command gets the secret by joining.
 pub const JOIN: [&str; 2] = ["RAFT.NODE", "INVITE"];
-pub const REFUSAL: &str = "NOPERM RAFT.TAP gives the cluster's secret: this user needs the rule +raft.tap, or the right to RAFT.NODE";
+pub const REFUSAL: &str =
+    "NOPERM RAFT.TAP is for gateways: this user needs the rule +raft.tap, or the right to RAFT.NODE";
 
 /// `description` returns the reply of `ACL GETUSER`.
 pub fn may_tap(may_join: bool, description: impl FnOnce() -> Option<Reply>) -> bool {

@@ -135,6 +135,16 @@ impl Request {
         matches!(self, Request::Keyspace | Request::Dataset)
     }
 
+    /// The client's command that a question answers. Empty for a report.
+    pub fn command(&self) -> Vec<&[u8]> {
+        match self {
+            Request::Pubsub(query) => query.words(),
+            Request::Keyspace | Request::Dataset => vec![b"INFO"],
+            Request::Clients => vec![b"CLIENT", b"LIST"],
+            Request::Report(_) | Request::Named(_) | Request::Near(_) => Vec::new(),
+        }
+    }
+
     /// `words` follow [`VERB`].
     pub fn parse(words: &[&[u8]]) -> Option<Request> {
         match words {

@@ -153,6 +153,11 @@ impl Logins {
         !self.unconfirmed.contains_key(&client)
     }
 
+    /// The rule for the last password that the client has presented for this user.
+    pub fn password_of(&self, client: u64, user: &[u8]) -> Option<&Word> {
+        self.logins.get(&client)?.proofs.iter().find(|(it, _)| it == user).map(|(_, rule)| rule)
+    }
+
     pub fn has_ended(&self, client: u64) -> bool {
         self.ended.contains(&client)
     }

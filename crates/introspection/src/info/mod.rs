@@ -289,6 +289,7 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
         fields.add(format!("node{position}"), member_line(member));
     }
     fields.add_flag("secret_rotating", status.is_rotating_secret);
+    fields.add_flag("trusts_gateways", status.trusts_gateways);
     fields.add("duplicate_id", &status.duplicate);
     fields.add("trouble", without_keys(&status.trouble));
     for (position, member) in status.members.iter().enumerate() {

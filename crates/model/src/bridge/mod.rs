@@ -104,6 +104,8 @@ pub enum ToNode {
     },
     /// The clients of this gateway have changed what they need from the tapped member.
     GatewayWantsChanged,
+    /// About the logins of this gateway's clients.
+    Tickets(crate::tickets::Request),
     /// The answer is the `Count` 1 if a key was touched, and otherwise 0.
     Watched(RequestId, receipts::WatchQuestion),
     /// Tell the peers the job token of this node's restore; empty if it has none.
@@ -279,7 +281,7 @@ pub enum ToLinks {
     /// Use this encryption for new connections to peers.
     Encrypt(PackedEncryption),
     /// A gateway proves this to the leader from now on.
-    Prove(PeerIdentity),
+    Prove(crate::tickets::Credential),
     /// Send the current encryption to another thread.
     TellEncryption(Sender<PackedEncryption>),
     /// Send a client's command to the leader's server. The reply is `Forwarded`.
@@ -389,6 +391,8 @@ pub enum ToMain {
     Heard(Vec<crate::tap::Heard>),
     /// The caches of a gateway have heard of all writes that were committed before this barrier.
     BarrierPassed(u64),
+    /// About the logins of a gateway's clients.
+    Tickets(crate::tickets::Report),
     /// The outcome of a forwarded command.
     Forwarded(Forwarded),
     Logged(Vec<Logged>),

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 /// Set in every origin that has a mark. No entry has such an index.
 const MARKED: u64 = 1 << 63;
 const ENTRY_BITS: u64 = u32::MAX as u64;
-/// A former member knows these bytes of a secret. The other 128 bits keep it out.
+/// A former member knows these bytes of a secret. The other bytes keep it out.
 const HISTORY_BYTES: usize = 16;
 
 /// The secret that follows `old` in the same history.
@@ -24,9 +24,14 @@ pub fn successor(old: &Secret, mut random: Secret) -> Secret {
     random
 }
 
+/// The part of a secret that rotations keep.
+pub fn lasting_part(secret: &[u8]) -> &[u8] {
+    &secret[..HISTORY_BYTES]
+}
+
 /// The origin of a stream whose offsets count from entry `index`.
 pub fn at(secret: &[u8], index: Index) -> u64 {
-    let hash = Sha256::new().chain_update("origin").chain_update(&secret[..HISTORY_BYTES]).finalize();
+    let hash = Sha256::new().chain_update("origin").chain_update(lasting_part(secret)).finalize();
     let mark = u64::from_le_bytes(hash[..8].try_into().expect("eight bytes"));
     MARKED | mark & !ENTRY_BITS | entry(index)
 }

@@ -334,6 +334,10 @@ pub struct Status {
     pub join_blocker: String,
     /// This node accepts two secrets of the cluster.
     pub is_rotating_secret: bool,
+    /// A member is known to be of the last release, which needs gateways that have the secret.
+    pub has_former_member: bool,
+    /// This node gives the secret to gateways: see [`crate::tickets`].
+    pub trusts_gateways: bool,
     pub term: Term,
     pub vote: Option<NodeId>,
     pub leader_id: Option<NodeId>,

@@ -15,7 +15,7 @@ mod window;
 
 pub use answers::{Aside, PoisonCommand};
 pub use framing::{Bounds, Delimiter, Framing};
-pub use proof::{challenge, proof, proven_secret};
+pub use proof::{admission, challenge, is_proof_of, proof, proven_secret};
 pub use redisraft_model::links::{
     BatchName, BatchOutcome, Endorsement, Forward, Forwarded, ForwardedSession,
 };
@@ -33,6 +33,7 @@ use former_leaders::FormerLeaders;
 use mio::Token;
 use mio::net::TcpStream;
 use names::Names;
+use redisraft_model::tickets::Credential;
 use session::{Failure, Session, Step};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
@@ -66,7 +67,7 @@ const MAX_EXTENSIONS: u8 = 3;
 /// whose command was sent, is neither `opening` nor `queued`; every other one is one of them.
 pub(super) struct Forwarder {
     /// Nothing is forwarded before this is known.
-    identity: Option<PeerIdentity>,
+    credential: Option<Credential>,
     connections: HashMap<u64, Connection>,
     clients: HashMap<Token, u64>,
     /// Connections in their handshake, which has a deadline.
@@ -124,7 +125,7 @@ impl Connection {
 impl Forwarder {
     pub fn new(resolver: Resolver, connect_timeout: Duration) -> Forwarder {
         Forwarder {
-            identity: None,
+            credential: None,
             connections: HashMap::new(),
             clients: HashMap::new(),
             opening: HashSet::new(),
@@ -150,18 +151,18 @@ impl Forwarder {
         for client in self.found(|_| true) {
             self.give_up(client, Failure::Broken("this node is no member any more".into()), reactor);
         }
-        self.identity = identity;
+        self.credential = identity.map(Credential::Secret);
     }
 
-    /// Keeps all connections. Each proves the new secret before its next batch.
-    pub fn change_secrets(&mut self, identity: PeerIdentity) {
-        self.identity = Some(identity);
+    /// Keeps all connections. Each proves the new credential before its next batch.
+    pub fn change_credential(&mut self, credential: Credential) {
+        self.credential = Some(credential);
     }
 
     pub fn depends_on_former_secret(&self) -> bool {
         let depends =
-            |identity| self.connections.values().any(|it| it.session.depends_on_former_secret(identity));
-        self.identity.as_ref().is_some_and(depends)
+            |credential| self.connections.values().any(|it| it.session.depends_on_former_secret(credential));
+        self.credential.as_ref().is_some_and(depends)
     }
 
     /// `ip` gives the address at which a peer link has last reached a host.
@@ -176,8 +177,8 @@ impl Forwarder {
         {
             busy.session.append(request);
             if busy.session.step == Step::Reply {
-                self.advance(client, reactor, |session, identity, reactor| {
-                    session.send_appended(identity, reactor)
+                self.advance(client, reactor, |session, credential, reactor| {
+                    session.send_appended(credential, reactor)
                 });
             }
             return;
@@ -188,7 +189,7 @@ impl Forwarder {
         if is_usable {
             self.connections.get_mut(&client).expect("found above").session.request = Some(request);
             return self
-                .advance(client, reactor, |session, identity, reactor| session.begin(identity, reactor));
+                .advance(client, reactor, |session, credential, reactor| session.begin(credential, reactor));
         }
         self.close(client, reactor);
         let lost = request.continues.then(|| "there is no connection".into());
@@ -284,7 +285,9 @@ impl Forwarder {
     fn read_and_write(&mut self, client: u64, reactor: &mut Reactor) {
         let (node, read_before) = (self.connections[&client].session.carrying(), reactor.forwarded_bytes);
         let share = window::share(self.connections.len());
-        self.advance(client, reactor, |session, identity, reactor| session.serve(identity, share, reactor));
+        self.advance(client, reactor, |session, credential, reactor| {
+            session.serve(credential, share, reactor)
+        });
         let node = node.filter(|(_, token)| self.former_leaders.awaits(*token));
         if let Some((node, _)) = node.filter(|_| reactor.forwarded_bytes > read_before) {
             self.former_leaders.note_answer(node, Instant::now());
@@ -437,14 +440,14 @@ impl Forwarder {
         &mut self,
         client: u64,
         reactor: &mut Reactor,
-        step: impl FnOnce(&mut Session, &PeerIdentity, &mut Reactor) -> Result<(), Failure>,
+        step: impl FnOnce(&mut Session, &Credential, &mut Reactor) -> Result<(), Failure>,
     ) {
         let connection = self.connections.get_mut(&client).expect("the caller has found it");
-        let Some(identity) = &self.identity else {
+        let Some(credential) = &self.credential else {
             return self.give_up(client, Failure::Broken("this node is no member".into()), reactor);
         };
         let awaited = connection.session.awaited();
-        let done = step(&mut connection.session, identity, reactor);
+        let done = step(&mut connection.session, credential, reactor);
         let now = Instant::now();
         if matches!(connection.session.step, Step::Reply | Step::Command) {
             let has_opened = self.opening.remove(&client);

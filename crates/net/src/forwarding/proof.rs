@@ -3,16 +3,21 @@
 //! ```text
 //!   RAFT.FORWARD [PIPELINE]                        -> <nonce>, made for this connection
 //!   RAFT.FORWARD <user> <database> <proof>         -> +OK: the connection is now this user in this database
+//!   RAFT.FORWARD "raft tickets" <user> <database> <gateway's user> <proof> [<user> <proof>] ..      the same, of a gateway
 //! ```
 //!
-//! The proof is an HMAC with the cluster's secret over the nonce, the user, the database and the id of the node that is
-//! asked. The proof is of no use on another connection, nor for another node: a process that has taken the port of a
-//! dead node cannot pass it on to the next leader.
+//! A gateway proves its own ticket and that of the session's user (`model/tickets.rs`). The session that belongs to no
+//! user proves all its tickets, which decide what it may ask the leader.
+//!
+//! The proof is an HMAC with the cluster's secret, or a ticket, over the nonce, the user, the database and the id of
+//! the node that is asked. The proof is of no use on another connection, nor for another node: a process that has taken
+//! the port of a dead node cannot pass it on to the next leader.
 
 use super::ForwardedSession;
 use crate::PeerIdentity;
 use crate::handshake::fresh_nonce;
 use hmac::{Hmac, KeyInit, Mac};
+use redisraft_model::tickets::{self, Credential, Ticket};
 use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex};
 use sha2::Sha256;
@@ -33,35 +38,83 @@ pub fn proof(
     nonce: &[u8],
     forwarded_session: &ForwardedSession,
 ) -> String {
-    hex(&mac(identity, &identity.secret, asked, nonce, forwarded_session).finalize().into_bytes())
+    sign(&identity.cluster_id, &identity.secret, asked, nonce, forwarded_session)
 }
 
-/// Returns the secret under which `proof` is valid for the node of `identity`. The comparison takes constant time.
+fn sign(
+    cluster_id: &str,
+    key: &Secret,
+    asked: u64,
+    nonce: &[u8],
+    forwarded_session: &ForwardedSession,
+) -> String {
+    hex(&mac(cluster_id, key, asked, nonce, forwarded_session).finalize().into_bytes())
+}
+
+/// The command that asks node `asked` for `forwarded_session`.
+pub fn admission(
+    credential: &Credential,
+    asked: u64,
+    nonce: &[u8],
+    forwarded_session: &ForwardedSession,
+) -> Vec<Vec<u8>> {
+    let session = [forwarded_session.user.clone(), forwarded_session.database.to_string().into()];
+    let mut words = vec![b"RAFT.FORWARD".to_vec()];
+    let wallet = match credential {
+        Credential::Secret(identity) => {
+            words.extend(session);
+            words.push(proof(identity, asked, nonce, forwarded_session).into());
+            return words;
+        }
+        Credential::Tickets(wallet) => wallet,
+    };
+    words.push(tickets::VERB.into());
+    words.extend(session);
+    let mut add = |user: &[u8], ticket: &Ticket| {
+        words.extend([user.into(), sign(&wallet.cluster_id, ticket, asked, nonce, forwarded_session).into()])
+    };
+    add(&wallet.own.0, &wallet.own.1);
+    match forwarded_session.acl_user() {
+        Some(user) => add(user, wallet.users.get(user).unwrap_or(&tickets::MISSING)),
+        None => wallet.users.iter().for_each(|(user, ticket)| add(user, ticket)),
+    }
+    words
+}
+
+/// Whether `proof` was made with `key` for the node of `identity`. The comparison takes constant time.
+pub fn is_proof_of(
+    key: &Secret,
+    identity: &PeerIdentity,
+    nonce: &[u8],
+    forwarded_session: &ForwardedSession,
+    proof: &[u8],
+) -> bool {
+    let expected = mac(&identity.cluster_id, key, identity.node_id, nonce, forwarded_session);
+    from_hex::<32>(proof).is_some_and(|proof| expected.verify_slice(&proof).is_ok())
+}
+
+/// Returns the secret under which `proof` is valid for the node of `identity`.
 pub fn proven_secret(
     identity: &PeerIdentity,
     nonce: &[u8],
     forwarded_session: &ForwardedSession,
     proof: &[u8],
 ) -> Option<Secret> {
-    let proof = from_hex::<32>(proof)?;
-    let is_right = |secret: &Secret| {
-        mac(identity, secret, identity.node_id, nonce, forwarded_session).verify_slice(&proof).is_ok()
-    };
-    identity.accepted().find(is_right)
+    identity.accepted().find(|secret| is_proof_of(secret, identity, nonce, forwarded_session, proof))
 }
 
 /// The nonce is prefixed with its length, so that different inputs never give the same bytes. The RESP version is not
 /// covered, because `HELLO` sets the version.
 fn mac(
-    identity: &PeerIdentity,
-    secret: &Secret,
+    cluster_id: &str,
+    key: &Secret,
     asked: u64,
     nonce: &[u8],
     forwarded_session: &ForwardedSession,
 ) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.update(b"forward");
-    mac.update(identity.cluster_id.as_bytes());
+    mac.update(cluster_id.as_bytes());
     mac.update(&asked.to_le_bytes());
     mac.update(&(nonce.len() as u64).to_le_bytes());
     mac.update(nonce);

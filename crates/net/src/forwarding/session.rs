@@ -19,17 +19,17 @@
 
 use super::answers::{Aside, PoisonCommand};
 use super::framing::{Bounds, Delimiter, Framing};
-use super::proof::proof;
+use super::proof::admission;
 use super::window::Window;
 use super::{DECLINED, ForwardedSession, ONLY_FOR_NODES, event};
 use crate::reactor::{Reactor, Readiness};
 use crate::send_queue::SendQueue;
 use crate::socket::{Filled, Socket};
-use crate::{BatchOutcome, Forward, PeerIdentity, Tag};
+use crate::{BatchOutcome, Forward, Tag};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
+use redisraft_model::tickets::{Credential, Stale};
 use redisraft_resp::{Reply, RespError, encode_command, parse_reply, write_array_header, write_bulk};
-use redisraft_storage::limits::Secret;
 use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
@@ -50,8 +50,8 @@ pub(super) struct Session {
     nonce: Vec<u8>,
     /// The session that the server has accepted.
     forwarded_session: Option<ForwardedSession>,
-    /// The secret of the last proof that was sent.
-    proven_with: Option<Secret>,
+    /// The credential of the last proof that was sent.
+    proven_with: Option<Credential>,
     /// A `MULTI` has been sent and not ended, so the server would queue a proof.
     is_queuing: bool,
     /// A `SELECT` of another database than that of `forwarded_session` has been sent. Only a proof undoes it.
@@ -202,20 +202,20 @@ impl Session {
         matches!(socket.fill(reactor), Ok(Filled::Drained)) && socket.input.is_empty()
     }
 
-    fn has_proven(&self, identity: &PeerIdentity) -> bool {
-        self.proven_with == Some(identity.secret)
+    fn has_proven(&self, credential: &Credential) -> bool {
+        self.proven_with.as_ref().is_some_and(|proven| proven.is_same(credential))
     }
 
     /// Whether commands would be cut off if the server stopped accepting the secret that this node has used before.
-    pub fn depends_on_former_secret(&self, identity: &PeerIdentity) -> bool {
-        !self.has_proven(identity) && (self.is_queuing || self.step == Step::Reply)
+    pub fn depends_on_former_secret(&self, credential: &Credential) -> bool {
+        !self.has_proven(credential) && (self.is_queuing || self.step == Step::Reply)
     }
 
     /// Begins a new batch on a usable connection.
-    pub fn begin(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
+    pub fn begin(&mut self, credential: &Credential, reactor: &mut Reactor) -> Result<(), Failure> {
         // The server may have refused the `MULTI`.
         self.is_queuing &= self.request.as_ref().is_some_and(|request| request.continues);
-        self.go_on(identity);
+        self.go_on(credential);
         Ok(self.socket().flush(reactor)?)
     }
 
@@ -225,15 +225,15 @@ impl Session {
         self.appended.push_back(request);
     }
 
-    pub fn send_appended(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
-        self.write_appended(identity);
+    pub fn send_appended(&mut self, credential: &Credential, reactor: &mut Reactor) -> Result<(), Failure> {
+        self.write_appended(credential);
         Ok(self.socket().flush(reactor)?)
     }
 
     /// Writes the appended batches to the output. A batch that needs a new proof waits for the replies to the earlier
     /// batches.
-    fn write_appended(&mut self, identity: &PeerIdentity) {
-        if self.step != Step::Reply || !self.has_proven(identity) {
+    fn write_appended(&mut self, credential: &Credential) {
+        if self.step != Step::Reply || !self.has_proven(credential) {
             return;
         }
         let output = &mut self.socket.as_mut().expect("it is connected").output;
@@ -251,7 +251,7 @@ impl Session {
     /// `share`: see `window.rs`.
     pub fn serve(
         &mut self,
-        identity: &PeerIdentity,
+        credential: &Credential,
         share: usize,
         reactor: &mut Reactor,
     ) -> Result<(), Failure> {
@@ -274,7 +274,7 @@ impl Session {
         let count = socket.input.len() - buffered;
         reactor.forwarded_bytes += socket.received_bytes - before;
         // Replies that came before a failure still count.
-        self.listen(identity, reactor)?;
+        self.listen(credential, reactor)?;
         match filled? {
             Filled::Closed => Err(Failure::Broken("closed by the server".into())),
             Filled::Drained | Filled::Budget => {
@@ -368,7 +368,7 @@ impl Session {
     }
 
     /// Handles all complete answers in the input buffer.
-    fn listen(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) -> Result<(), Failure> {
+    fn listen(&mut self, credential: &Credential, reactor: &mut Reactor) -> Result<(), Failure> {
         loop {
             let step = self.step;
             let input = &mut self.socket.as_mut().expect("it is connected").input;
@@ -391,7 +391,7 @@ impl Session {
                         Some(Aside::Note(words)) => {
                             reactor.events.push(event(client, number, BatchOutcome::Note(words)))
                         }
-                        _ if self.answered > answered => self.send_next(identity, reactor),
+                        _ if self.answered > answered => self.send_next(credential, reactor),
                         _ => return Ok(()),
                     }
                 }
@@ -411,13 +411,13 @@ impl Session {
                     // A rotation of the secret may have ended while the proof was on its way.
                     if step == Step::Admission
                         && matches!(reply, Reply::Error(_))
-                        && !self.has_proven(identity)
+                        && !self.has_proven(credential)
                     {
-                        self.prove(identity);
+                        self.prove(credential);
                         continue;
                     }
                     self.greeted(reply)?;
-                    self.go_on(identity);
+                    self.go_on(credential);
                 }
             }
         }
@@ -453,9 +453,9 @@ impl Session {
     }
 
     /// Goes on after replies: with the same batch, or with the next one if all commands are answered.
-    fn send_next(&mut self, identity: &PeerIdentity, reactor: &mut Reactor) {
+    fn send_next(&mut self, credential: &Credential, reactor: &mut Reactor) {
         let Some(done) = self.request.take_if(|request| self.answered == request.commands.len()) else {
-            return self.send_commands(identity);
+            return self.send_commands(credential);
         };
         if std::mem::take(&mut self.is_cut) {
             reactor.events.push(event(done.client, done.number, BatchOutcome::CutShort));
@@ -466,12 +466,12 @@ impl Session {
             Some(next) if self.appended_sent > 0 => {
                 (self.sent, self.appended_sent) = (next.commands.len(), self.appended_sent - 1)
             }
-            Some(_) => self.go_on(identity),
+            Some(_) => self.go_on(credential),
         }
     }
 
     /// Sends the commands of the first batch that have not been sent.
-    fn send_commands(&mut self, identity: &PeerIdentity) {
+    fn send_commands(&mut self, credential: &Credential) {
         let Forward { commands, forwarded_session, .. } = self.request.as_ref().expect("there is a batch");
         let (tag, next) = (self.tag().filter(|_| self.sent == 0), &commands[self.sent..]);
         self.is_queuing = next.iter().rev().find_map(|it| is_queuing_after(it)).unwrap_or(self.is_queuing);
@@ -481,7 +481,7 @@ impl Session {
         let output = &mut self.socket.as_mut().expect("it is connected").output;
         write_commands(output, tag.map(|tag| tag.on(&self.nonce)), next);
         (self.step, self.sent) = (Step::Reply, commands.len());
-        self.write_appended(identity);
+        self.write_appended(credential);
     }
 
     fn greeted(&mut self, reply: Reply) -> Result<(), Failure> {
@@ -492,7 +492,15 @@ impl Session {
                 self.forwarded_session =
                     Some(ForwardedSession { leaves_untouched: !accepted.leaves_untouched, ..accepted })
             }
-            (_, Reply::Error(text)) if text.starts_with(ONLY_FOR_NODES) => return Err(Failure::Broken(text)),
+            (_, Reply::Error(text))
+                if text.starts_with(ONLY_FOR_NODES) || Stale::of_error(&text).is_some() =>
+            {
+                return Err(Failure::Broken(text));
+            }
+            // Release 0.6.0 knows no tickets. The gateway gets the secret once its member has heard of that leader.
+            (Step::Admission, Reply::Error(text)) if text.starts_with("ERR wrong number") => {
+                return Err(Failure::Broken("the leader is of a release that knows no tickets".into()));
+            }
             (_, Reply::Error(text)) => {
                 return Err(Failure::Answered(if text == DECLINED {
                     BatchOutcome::Declined
@@ -520,7 +528,7 @@ impl Session {
     }
 
     /// Sends the next step of the handshake, or the batch once the server has accepted its session.
-    fn go_on(&mut self, identity: &PeerIdentity) {
+    fn go_on(&mut self, credential: &Credential) {
         let request = self.request.as_ref().expect("there is a command");
         let wanted = request.forwarded_session.clone();
         let is_same = |forwarded_session: &ForwardedSession| {
@@ -528,9 +536,9 @@ impl Session {
         };
         match &self.forwarded_session {
             Some(forwarded_session) if *forwarded_session == wanted => {
-                match self.has_proven(identity) && !self.may_have_left_database || self.is_queuing {
-                    true => self.send_commands(identity),
-                    false => self.prove(identity),
+                match self.has_proven(credential) && !self.may_have_left_database || self.is_queuing {
+                    true => self.send_commands(credential),
+                    false => self.prove(credential),
                 }
             }
             // Turn `NO-TOUCH` off before the user changes, because the next user may lack the right to do so.
@@ -545,22 +553,15 @@ impl Session {
                 let version: &[u8] = if wanted.resp3 { b"3" } else { b"2" };
                 self.say(&[b"HELLO", version], Step::Protocol);
             }
-            _ => self.prove(identity),
+            _ => self.prove(credential),
         }
     }
 
-    fn prove(&mut self, identity: &PeerIdentity) {
+    fn prove(&mut self, credential: &Credential) {
         let request = self.request.as_ref().expect("there is a command");
-        let (proof, forwarded_session) = (
-            proof(identity, request.node, &self.nonce, &request.forwarded_session),
-            request.forwarded_session.clone(),
-        );
-        let database = forwarded_session.database.to_string();
-        self.proven_with = Some(identity.secret);
-        self.say(
-            &[b"RAFT.FORWARD", &forwarded_session.user[..], database.as_bytes(), proof.as_bytes()],
-            Step::Admission,
-        );
+        let words = admission(credential, request.node, &self.nonce, &request.forwarded_session);
+        self.proven_with = Some(credential.clone());
+        self.say(&Vec::from_iter(words.iter().map(Vec::as_slice)), Step::Admission);
     }
 }
 

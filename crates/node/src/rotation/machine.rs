@@ -5,6 +5,7 @@ use crate::frames::{PublicKey, RotationFrame, Sealed, SecretNames};
 use redisraft_consensus::{NodeId, Term};
 use redisraft_model::bridge::{Answer, RequestId};
 use redisraft_model::records::origin;
+use redisraft_model::tickets;
 use redisraft_storage::log::Secrets;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,6 +30,8 @@ pub(super) struct View<'a> {
     pub knows_all_members: bool,
     /// The other members with their addresses, also one whose removal is not committed.
     pub others: BTreeMap<NodeId, &'a str>,
+    /// A secret that is made now is kept from gateways.
+    pub reserves_secret: bool,
     pub now_us: u64,
     /// Frames are repeated this often.
     pub period_us: u64,
@@ -372,6 +375,7 @@ impl Rotation {
         self.leading.wishes.values_mut().for_each(|wish| *wish = served());
         let old = self.secrets.used();
         let new = origin::successor(&old, keyring.random());
+        let new = if view.reserves_secret { tickets::reserve(new) } else { new };
         self.store(keyring, Secrets::Prepared { old, new });
     }
 

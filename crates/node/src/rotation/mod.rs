@@ -40,6 +40,8 @@ use crate::{Node, World};
 use machine::{Effect, View};
 use redisraft_consensus::{NodeId, Role};
 use redisraft_model::bridge::{Answer, RequestId};
+use redisraft_model::tickets;
+use redisraft_net::PROTOCOL_VERSION;
 use redisraft_storage::log::Secrets;
 
 impl Node {
@@ -69,6 +71,19 @@ impl Node {
         }
     }
 
+    pub(super) fn has_former_member<W: World>(&self, world: &W) -> bool {
+        self.members().0.keys().any(|id| *id != self.id && world.is_of_last_release(*id))
+    }
+
+    /// Whether a new secret is kept from gateways. A silent member changes nothing about that.
+    fn reserves_secret<W: World>(&self, world: &W) -> bool {
+        let is_current = |id: &NodeId| *id == self.id || world.peer_version(*id) == PROTOCOL_VERSION;
+        match tickets::is_reserved(&self.rotation.secrets().used()) {
+            true => !self.has_former_member(world),
+            false => self.members().0.keys().all(is_current),
+        }
+    }
+
     fn rotate<W: World>(&mut self, world: &mut W, step: impl FnOnce(&mut Rotation, &mut dyn Keyring, &View)) {
         let (raft, history) = (&self.raft, &self.membership.history);
         let members = history.current(self.committed).iter().flat_map(|(_, members)| &members.0);
@@ -80,6 +95,7 @@ impl Node {
             is_term_durable: raft.term_at(raft.durable()) == Some(raft.term()),
             knows_all_members: raft.role() == Role::Leader && raft.own_term_committed(),
             others: members.filter(|(id, _)| **id != self.id).map(|(id, it)| (*id, &*it.address)).collect(),
+            reserves_secret: self.reserves_secret(world),
             now_us: world.now_us(),
             period_us: self.settings.request_timeout_ms * 1000,
         };

@@ -118,6 +118,7 @@ impl Cluster {
                 .filter(|other| **other != node)
                 .map(|other| (*other as NodeId, "h:1"))
                 .collect(),
+            reserves_secret: true,
             now_us: self.now_us,
             period_us: PERIOD_US,
         };

@@ -378,7 +378,7 @@ impl Runtime {
             ToLinks::Encrypt(encryption) => {
                 links.set_encryption(redisraft_net::Encryption::unpack(encryption))
             }
-            ToLinks::Prove(identity) => links.forward_as(identity),
+            ToLinks::Prove(credential) => links.forward_as(credential),
             ToLinks::TellEncryption(to) => drop(to.send(links.encryption().clone().pack())),
             ToLinks::Forward(command) => links.forward(command),
             ToLinks::ForwardTo { address } => links.forward_to(address.as_deref()),

@@ -250,7 +250,7 @@ impl Runtime {
         let id = self.own_id();
         let cluster_id = cluster_id.unwrap_or_else(|| random_hex(16));
         let members = Members(BTreeMap::from([(id, member)]));
-        (Identity { cluster_id, node_id: id, secret }, members)
+        (Identity { cluster_id, node_id: id, secret: redisraft_model::tickets::reserve(secret) }, members)
     }
 
     /// Creates a cluster with this node as its only member. If the server holds data, a dump is made first, and

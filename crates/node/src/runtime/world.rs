@@ -165,6 +165,10 @@ impl World for RealWorld {
         self.links.peer_version(peer)
     }
 
+    fn is_of_last_release(&self, peer: NodeId) -> bool {
+        self.links.is_of_last_release(peer)
+    }
+
     fn send_encoded(&mut self, to: NodeId, frame: Encoded) {
         let Encoded { kind, header, payloads } = frame;
         self.links.send(to, OutFrame { kind, header, payloads });

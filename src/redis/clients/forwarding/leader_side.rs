@@ -2,12 +2,14 @@
 //! (`frontend/forwarding/sender/script_cache.rs`, `frontend/forwarding/sender/recovery.rs`).
 
 use crate::redis::clients::Serving;
+use crate::redis::clients::tickets::UNPROVEN;
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::users::ModuleUser;
 use crate::redis::sys::api::{Ctx, Done, How, Locked, Str};
 use crate::redis::sys::internals::sender;
 use crate::redis::sys::output;
 use redisraft_frontend::forwarding::{Nodes, Service};
+use redisraft_frontend::gateways::tickets::Proven;
 use redisraft_frontend::scripts::{HIDES_WRITES, hides_writes};
 use redisraft_frontend::slots::rules::Breach;
 use redisraft_introspection::health;
@@ -15,12 +17,26 @@ use redisraft_model::replies::tree::Tree;
 use redisraft_net::{
     BatchName, DECLINED, ForwardedSession, ONLY_FOR_NODES, TOO_OLD, challenge, proven_secret,
 };
+use redisraft_storage::limits::Secret;
 use std::ffi::CStr;
 
 /// The rights of [`ForwardedSession::publisher`]. The forwarding node has checked those of its client.
 const PUBLISHER_RULES: [&CStr; 5] = [c"on", c"allchannels", c"+publish", c"+spublish", c"+raft"];
 
+/// The same session of a gateway, which publishes only as the user of a client.
+const GATEWAY_RULES: [&CStr; 3] = [c"on", c"resetchannels", c"+raft"];
+/// A gateway settles scripts for a user that has one of these commands.
+const SCRIPTING: [&[&[u8]]; 6] = [
+    &[b"EVALSHA", b"", b"0"],
+    &[b"EVALSHA_RO", b"", b"0"],
+    &[b"EVAL", b"", b"0"],
+    &[b"EVAL_RO", b"", b"0"],
+    &[b"SCRIPT", b"LOAD", b""],
+    &[b"SCRIPT", b"EXISTS", b""],
+];
+
 static PUBLISHER: Locked<Option<ModuleUser>> = Locked::new();
+static GATEWAY: Locked<Option<ModuleUser>> = Locked::new();
 
 /// Notes that the client calls itself a node, and returns the nonce for its proof.
 fn greet(ctx: &Ctx, nodes: &Nodes, service: Service) -> Result<String, String> {
@@ -76,7 +92,7 @@ fn endorse(ctx: &Ctx, state: &'static Serving) -> Result<Done, String> {
     Ok(endorsement.map_or_else(|| ctx.reply_tree(&Tree::Nil), |it| ctx.reply_bulk(it.encode().as_bytes())))
 }
 
-fn admit(
+fn admit_by_secret(
     ctx: &Ctx,
     state: &'static Serving,
     user: &[u8],
@@ -94,6 +110,28 @@ fn admit(
     let Some(secret) = proven_secret(&identity, nonce.as_bytes(), &forwarded_session, proof) else {
         return Err(format!("{ONLY_FOR_NODES}: that is not its secret"));
     };
+    admit(ctx, state, &forwarded_session, (secret, Prover::Member), has_shared)
+}
+
+/// Who has proven a session.
+pub enum Prover {
+    /// It has the secret itself.
+    Member,
+    Gateway(Vec<Proven>),
+}
+
+/// Gives the calling connection a session that it has proven under this secret.
+pub fn admit(
+    ctx: &Ctx,
+    state: &'static Serving,
+    forwarded_session: &ForwardedSession,
+    (secret, prover): (Secret, Prover),
+    has_shared: bool,
+) -> Result<Done, String> {
+    let (nodes, client) = (&state.forwarding.nodes, ctx.client_id());
+    let (ForwardedSession { user, database, .. }, is_member) =
+        (forwarded_session, matches!(prover, Prover::Member));
+    let database = *database;
     if !forwarded_session.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
     }
@@ -103,12 +141,14 @@ fn admit(
     if !ctx.select_database(database) {
         return Err(format!("ERR DB index is out of range: the leader has no database {database}"));
     }
-    let acl_user = forwarded_session.acl_user().filter(|_| has_shared || !forwarded_session.is_publisher());
+    let acl_user = forwarded_session
+        .acl_user()
+        .filter(|_| has_shared || !is_member || !forwarded_session.is_publisher());
     // A server goes on serving the open connections of a user that is turned off. The other node has checked the login
     // against the shared users. A user that is not shared may be off here and on at the other node, and is refused.
     let may_be_off = has_shared && nodes.is_delimited(client);
     let become_user = |name| ctx.become_user(name, || {}) || may_be_off && ctx.become_disabled_user(name);
-    if !acl_user.map_or_else(|| become_publisher(ctx), become_user) {
+    if !acl_user.map_or_else(|| become_own_user(ctx, is_member), become_user) {
         let user = String::from_utf8_lossy(acl_user.unwrap_or(user));
         return Err(match state.gate.admits().leads() {
             true => format!("NOPERM the leader does not know the user '{user}', or has it disabled"),
@@ -116,11 +156,18 @@ fn admit(
         });
     }
     nodes.admit(client, secret, forwarded_session.is_publisher());
+    match prover {
+        Prover::Member => state.tickets.forwarding.borrow_mut().remove(&client),
+        Prover::Gateway(logins) => state.tickets.forwarding.borrow_mut().insert(client, logins),
+    };
     Ok(ctx.reply_status("OK"))
 }
 
-fn become_publisher(ctx: &Ctx) -> bool {
-    let user = PUBLISHER.get_or_init(|| ModuleUser::new(c"raft-publisher", &PUBLISHER_RULES).ok());
+fn become_own_user(ctx: &Ctx, is_member: bool) -> bool {
+    let user = match is_member {
+        true => PUBLISHER.get_or_init(|| ModuleUser::new(c"raft-publisher", &PUBLISHER_RULES).ok()),
+        false => GATEWAY.get_or_init(|| ModuleUser::new(c"raft-gateway", &GATEWAY_RULES).ok()),
+    };
     user.as_ref().is_some_and(|user| user.admit(ctx))
 }
 
@@ -131,6 +178,9 @@ fn settle_script(ctx: &Ctx, state: &'static Serving, verb: &Str, argument: &[u8]
     }
     if !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
+    }
+    if !state.tickets.allow_any(ctx, &SCRIPTING) {
+        return Err(UNPROVEN.into());
     }
     if verb.is("fetch") {
         let script = state.forwarding.sender().scripts().name(argument);
@@ -178,7 +228,14 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
         // A user may have the name `CLOSE`, but no proof is the name of a batch.
         [_, first, second, third] => match BatchName::parse(third.bytes()).filter(|_| first.is("close")) {
             Some(batch) => close(ctx, state, second.bytes(), batch),
-            None => admit(ctx, state, first.bytes(), second.lossy().parse().ok(), third.bytes(), has_shared),
+            None => admit_by_secret(
+                ctx,
+                state,
+                first.bytes(),
+                second.lossy().parse().ok(),
+                third.bytes(),
+                has_shared,
+            ),
         },
         _ => Ok(ctx.wrong_arity()),
     };

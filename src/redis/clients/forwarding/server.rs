@@ -1,7 +1,7 @@
 //! The real server, as `frontend/forwarding/` asks it and acts on it.
 
 use crate::redis::acl;
-use crate::redis::clients::{Serving, description, keys, listeners, registry, tracking};
+use crate::redis::clients::{Serving, description, gateway_logins, keys, listeners, registry, tracking};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::users::{self, User};
@@ -289,6 +289,7 @@ impl Host<Real> for Server<'_> {
 
     fn authorize(&self) -> Result<Option<User>, String> {
         let Server { ctx, command, .. } = *self;
+        gateway_logins::refusal(self.state, ctx.client_id(), || command.to_vec()).map_or(Ok(()), Err)?;
         description::refusal_of_partial(ctx, self.state, command).map_or(Ok(()), Err)?;
         let user = users::name_of(ctx.client_id()).and_then(User::named);
         user.as_ref()

@@ -86,7 +86,23 @@ impl User {
 
     /// Whether the user may read and change the key.
     pub fn may_use(&self, key: &Str) -> bool {
-        let flags = (raw::REDISMODULE_CMD_KEY_UPDATE | raw::REDISMODULE_CMD_KEY_ACCESS) as c_int;
+        self.has_key(key, (raw::REDISMODULE_CMD_KEY_UPDATE | raw::REDISMODULE_CMD_KEY_ACCESS) as c_int)
+    }
+
+    /// Whether the user may ask whether the key exists.
+    pub fn may_name(&self, key: &Str) -> bool {
+        self.has_key(key, 0)
+    }
+
+    pub fn may_use_channel(&self, channel: &Str) -> bool {
+        let flags = raw::REDISMODULE_CMD_CHANNEL_SUBSCRIBE as c_int;
+        // SAFETY: the user is alive.
+        self.with(|user| unsafe {
+            api!(RedisModule_ACLCheckChannelPermissions)(user, channel.pointer(), flags)
+        }) == Some(OK)
+    }
+
+    fn has_key(&self, key: &Str, flags: c_int) -> bool {
         // SAFETY: the user is alive.
         self.with(|user| unsafe { api!(RedisModule_ACLCheckKeyPermissions)(user, key.pointer(), flags) })
             == Some(OK)

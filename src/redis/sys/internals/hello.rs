@@ -1,11 +1,12 @@
-//! Lets `HELLO` call a follower a master.
+//! Lets `HELLO` call a follower a master, and finishes the `HELLO` of a client that a gateway has logged in.
 //!
 //! The command logs in and changes the protocol, so the module cannot run it in the client's place. It takes the role from whether
 //! the server has a master's host. So its function is wrapped, and that pointer is null meanwhile.
 
 use super::notifications::numbers_of_server;
 use super::procedures::{Command, Procedure};
-use crate::redis::sys::api::{Ctx, Locked, info};
+use super::symbols;
+use crate::redis::sys::api::{Ctx, Done, Locked, info};
 use crate::redis::sys::probes;
 use std::ffi::c_int;
 
@@ -28,6 +29,15 @@ pub fn disguise(ctx: &Ctx, says_master: impl Fn() -> bool + 'static) {
         let find = || find(ctx, command, Box::new(says_master));
         FOUND.get_or_init(|| probes::probe("hello", "HELLO shows this node as a replica", find));
     }
+}
+
+/// Runs the server's `HELLO` on the words of the calling client's command, whatever its name.
+pub fn answer(ctx: &Ctx) -> Done {
+    let (command, client) = (Command::find(c"hello"), symbols::client(ctx.client_id()));
+    assert!(!client.is_null(), "the caller is connected");
+    // SAFETY: the client is alive, and the function reads only its words after the first one.
+    unsafe { command.expect("the client has sent it").procedure()(client.cast_mut().cast()) };
+    Done
 }
 
 /// The host stands before the master's port and `repl-timeout`. The proof is that the server calls itself a master without it.

@@ -277,6 +277,7 @@ impl Simulation {
             match effect {
                 Effect::Call(call) => self.call_member((host, life), call),
                 Effect::Close(line) => self.close_tap(host, line),
+                Effect::LogIn(_) => unreachable!("no simulated client has a password"),
                 Effect::TellLinks(ToLinks::Prove(_)) => {}
                 Effect::TellLinks(request) => bridge.tell_raft(request),
                 Effect::Publish(status) => {

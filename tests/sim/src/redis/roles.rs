@@ -61,6 +61,7 @@ impl Server {
             ToMain::Logged(logged) => self.take_logged(logged, turn),
             ToMain::Changes(call, outcome) => self.answer_reader(call, &outcome),
             ToMain::Heard(heard) => self.hear(heard, turn),
+            ToMain::Tickets(_) => {} // no simulated client has a password
             ToMain::BarrierPassed(_) => unreachable!("no simulated client tracks keys"),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {

@@ -199,6 +199,11 @@ impl Nodes {
         outdated
     }
 
+    /// What the client has proven counts no longer.
+    pub fn revoke(&self, client: u64) {
+        self.connections.borrow_mut().entry(client).and_modify(|found| found.is_outdated = true);
+    }
+
     /// Whether the client has asked for [`Service::Delimited`].
     pub fn is_delimited(&self, client: u64) -> bool {
         self.connections.borrow().get(&client).is_some_and(|found| found.service == Service::Delimited)

@@ -34,7 +34,18 @@ impl Advice<'_> {
             Some(Outage::Electing) => Some(self.during_election()),
         };
         let for_members = overview.members.iter().flat_map(|assessed| self.for_member(assessed));
-        for_members.chain(self.for_losses()).chain(self.for_leader_without_tls()).chain(last).collect()
+        for_members
+            .chain(self.for_losses())
+            .chain(self.for_leader_without_tls())
+            .chain(self.for_trusted_gateways())
+            .chain(last)
+            .collect()
+    }
+
+    fn for_trusted_gateways(&self) -> Option<Step> {
+        let text = "Gateways get the cluster's secret and the hashes of passwords, as those of release 0.6.0 need. When all \
+                    members and gateways are upgraded, end that trust. A gateway of 0.6.0 is refused from then on:";
+        self.overview.status.trusts_gateways.then(|| step(text, [self.own_cli("RAFT.ROTATE_SECRET")]))
     }
 
     fn for_losses(&self) -> impl Iterator<Item = Step> {
