@@ -1,5 +1,6 @@
 //! Loading the module: everything is checked before anything is started, and a load that fails says why in one line.
 
+use crate::redis::admin::file_users::Files;
 use crate::redis::admin::groups::{Groups, OWN_USER};
 use crate::redis::admin::{
     Admin, existing_data, founding::Founding, import::Import, second_cluster::SecondCluster, seeds::Seeds,
@@ -272,7 +273,7 @@ fn start(
         pending_requests: Default::default(),
         seeds,
         group_users: Default::default(),
-        sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?),
+        sharing: Sharing::new(found.as_ref().map_or(Ok(None), Found::shared_config)?, Files::open(&setup)?),
         import: Import::new(&serving.is_importing),
         second_cluster: SecondCluster::new(setup.addresses.clients.clone()),
         takeover: Default::default(),

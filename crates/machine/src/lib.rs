@@ -13,3 +13,4 @@ pub mod network;
 pub mod program;
 pub mod room;
 pub mod scheduler;
+pub mod users_file;

@@ -225,7 +225,7 @@ tls-ca-cert-file {authorities}
 tls-auth-clients no
 raft.tls-enabled yes
 
-# Users, passwords and maxmemory belong to the cluster. Change them by `redis-raft cli`: the log outranks this file.
+# Users, passwords and maxmemory belong to the cluster. Change them by `redis-raft cli`.
 raft.share-config yes
 requirepass {password}
 

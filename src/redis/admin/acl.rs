@@ -2,6 +2,7 @@
 //! users are shared.
 
 use crate::redis::acl;
+use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{Admin, audit, rights};
 use crate::redis::config::{protected_mode, saved_files};
 use crate::redis::sys::api::users::User;
@@ -39,7 +40,7 @@ pub fn acl_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         return ctx.reply_error(&refusal);
     }
     if saves {
-        return saved_files::save(ctx, command);
+        return saved_files::save(ctx, command, || state.sharing.reread_files(&ThisServer { ctx, state }));
     }
     if !state.serving.gate.leads() {
         // Valkey 8.0.1 dereferences the user of every client, and the feed has none. The feed reconnects and resumes.
@@ -54,6 +55,9 @@ pub fn acl_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
             ctx.deauthenticate();
         }
         acl::grant(ctx);
+        if reply.as_ref().is_some_and(|reply| !reply.is_error()) {
+            state.sharing.reread_files(&ThisServer { ctx, state });
+        }
         match reply {
             Some(reply) => reply.forward(ctx),
             None => ctx.reply_error(&format!("ERR {}", std::io::Error::last_os_error())),

@@ -38,7 +38,8 @@ fn call<T: Send + 'static>(
     });
 }
 
-fn make(state: &Admin, edit: Edit, then: impl FnOnce(Answer) + 'static) {
+/// Asks the cluster for a change in the name of no user.
+pub fn make(state: &Admin, edit: Edit, then: impl FnOnce(Answer) + 'static) {
     let request_id = state.pending_requests.number();
     state.pending_requests.expect(request_id, |_, _, answer| then(answer));
     state.serving.bridge.tell_raft(ToNode::Admin { request_id, request: AdminRequest::Edit(edit) });

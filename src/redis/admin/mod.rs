@@ -8,6 +8,7 @@ pub mod cluster_takeover;
 pub mod debug;
 pub mod denied;
 pub mod existing_data;
+pub mod file_users;
 pub mod form;
 pub mod founding;
 pub mod gateway_logins;

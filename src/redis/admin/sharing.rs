@@ -1,9 +1,10 @@
 //! Joins `frontend/shared_config/` to the server and to the raft thread.
 
 use crate::redis::acl;
+use crate::redis::admin::file_users::{Files, user_lines};
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{Admin, group_users, logins, replies, requests};
-use crate::redis::config::{config_file, module_settings};
+use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, client_list, info, timers};
 use redisraft_config::saved_files::GRANTED;
@@ -28,6 +29,7 @@ pub struct Sharing {
     /// What the log held at the start, until the server has it.
     at_start: RefCell<Option<Option<Change>>>,
     survey: RefCell<Survey>,
+    files: Option<Files>,
     pub awaiting: logins::Awaiting,
 }
 
@@ -53,32 +55,17 @@ fn bytes<'w>(command: &[&'w Str]) -> Vec<&'w [u8]> {
     command.iter().map(|word| word.bytes()).collect()
 }
 
-/// The words of the users and roles in the server's files. Each line begins with the name of its record.
-fn user_lines(server: &ThisServer) -> Vec<Vec<Word>> {
-    let file = server.setting("aclfile").and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
-    let words = |line: &[u8]| line.trim_ascii().split(|byte| *byte == b' ').map(Word::from).collect();
-    let configured = config_file::path(server.ctx).map_or(Vec::new(), |path| config_file::lines(&path));
-    let configured = configured
-        .into_iter()
-        .map(|line| [line.name.clone()].into_iter().chain(line.words()).map(Word::from).collect());
-    let record = |words: Vec<Word>| match &words[..] {
-        [kind, rest @ ..] if kind == b"user" => Some(rest.to_vec()),
-        [kind, role, rules @ ..] if kind == b"role" => Some([&[roles::record_of(role)], rules].concat()),
-        _ => None,
-    };
-    file.split(|byte| *byte == b'\n').map(words).chain(configured).filter_map(record).collect()
-}
-
 fn unshared() -> Local {
     Local::new(&GRANTED, &module_settings::current().local_user)
 }
 
 impl Sharing {
-    pub fn new(at_start: Option<Change>) -> Sharing {
+    pub fn new(at_start: Option<Change>, files: Option<Files>) -> Sharing {
         Sharing {
             local: RefCell::new(unshared()),
             at_start: RefCell::new(Some(at_start)),
             survey: RefCell::default(),
+            files,
             awaiting: Default::default(),
         }
     }
@@ -89,13 +76,29 @@ impl Sharing {
         let Some(at_start) = self.at_start.take() else { return };
         // `MODULE LOAD` finds clients that are connected already.
         client_list::all(ctx).iter().for_each(|client| logins::connected(state.serving, client.id));
+        self.files.iter().for_each(|files| files.begin(&ThisServer { ctx, state }, at_start.as_ref()));
         at_start.iter().for_each(|whole| self.apply(ctx, state, whole));
         self.read_values(ctx, state);
     }
 
     fn apply(&self, ctx: &Ctx, state: &'static Admin, change: &Change) {
+        self.files.iter().for_each(|files| files.before_change(self.local().state(), change));
         logins::apply(ctx, state, &self.local, change);
+        self.preview_files(&ThisServer { ctx, state });
         state.serving.shares_users.set(self.is_on());
+    }
+
+    fn preview_files(&self, server: &ThisServer) {
+        self.files.iter().for_each(|files| files.after_change(server, &mut self.local.borrow_mut()));
+    }
+
+    /// See [`Files::reread`].
+    pub fn reread_files(&self, server: &ThisServer) {
+        self.files.iter().for_each(|files| files.reread(server));
+    }
+
+    fn propose_files(ctx: &Ctx, state: &'static Admin) {
+        state.sharing.files.iter().for_each(|files| files.propose(ctx, state));
     }
 
     pub fn delete_spared(&self, server: &ThisServer) {
@@ -108,6 +111,7 @@ impl Sharing {
         state.serving.logins.borrow_mut().start_over();
         self.local.replace(unshared());
         self.survey.borrow_mut().start_over();
+        self.files.iter().for_each(Files::leave);
     }
 
     /// Whether the log holds users or settings.
@@ -182,12 +186,16 @@ impl Sharing {
 
     /// Called several times a second.
     pub fn look(&'static self, ctx: &Ctx, state: &'static Admin) {
+        if !state.serving.is_in_command() {
+            Sharing::propose_files(ctx, state);
+        }
         let began_us = clock::now_us();
         if !self.survey.borrow().is_due(began_us) || ctx.is_loading() || state.serving.is_in_command() {
             return;
         }
         if self.is_on() {
             self.local.borrow_mut().enforce(&ThisServer { ctx, state });
+            self.preview_files(&ThisServer { ctx, state });
         }
         self.read_values(ctx, state);
         if let Some(rest_us) = self.survey.borrow_mut().rest(began_us, clock::now_us()) {
@@ -238,7 +246,8 @@ impl Sharing {
             }
             ToServer::Confirmed(question) => {
                 state.serving.shares_users.set(self.is_on()); // an expected change may never be committed
-                return logins::confirm(ctx, state, question);
+                logins::confirm(ctx, state, question);
+                return Sharing::propose_files(ctx, state);
             }
             ToServer::Expect => return state.serving.shares_users.set(true),
             ToServer::Describe => {
@@ -360,7 +369,12 @@ impl Request {
         state.serving.bridge.tell_raft(ToNode::Admin { request_id, request });
         let since = state.sharing.local().state().version;
         state.pending_requests.intercept(request_id, move |ctx, answer| match answer {
-            Answer::Count(deleted) => group_users::spread(state, request_id, &self.edit, since, deleted),
+            Answer::Count(deleted) => {
+                if self.edit.scope == Scope::AllUsers {
+                    state.sharing.reread_files(&ThisServer { ctx, state });
+                }
+                group_users::spread(state, request_id, &self.edit, since, deleted)
+            }
             Answer::Outdated if self.is_allowed(ctx, state) => self.send(state, request_id),
             answer => state.pending_requests.answer(request_id, answer),
         });

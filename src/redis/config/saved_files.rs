@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Runs `ACL SAVE` or `CONFIG REWRITE` and cleans the file. The caller has checked the user's rights.
-pub fn save(ctx: &Ctx, command: &[&Str]) -> Done {
+/// `on_users_saved` is called if the file has got the server's users.
+pub fn save(ctx: &Ctx, command: &[&Str], on_users_saved: impl FnOnce()) -> Done {
     let is_config = command[0].bytes().eq_ignore_ascii_case(b"config");
     let name = if is_config { c"CONFIG" } else { c"ACL" };
     let Some(reply) = ctx.call_as(How::PLAIN, name, &command[1..]) else {
@@ -43,6 +44,9 @@ pub fn save(ctx: &Ctx, command: &[&Str]) -> Done {
         if is_config {
             path.as_deref().inspect(|path| correct(path));
             tell_what_is_owned(ctx);
+        }
+        if !is_config || ctx.config_get("aclfile").is_ok_and(|path| path.is_empty()) {
+            on_users_saved();
         }
         let rules = path.map(|path| fs::read(path).map_or(Default::default(), |text| own_rules(&text)));
         if let Some(rules) = rules.filter(|rules| !rules.is_empty()) {

@@ -143,8 +143,7 @@ fn digests(name: &[u8], rules: &[Word]) -> [u64; 2] {
     rules.chunk_by_mut(may_swap).for_each(<[Word]>::sort);
     let mut hashes = [(); 2].map(|()| Sha256::new().chain_update(name));
     for rule in rules {
-        let is_worded_by_server = matches!(part(&rule), Part::Commands | Part::Selectors | Part::Other);
-        hashes[usize::from(is_worded_by_server)].update([b" ", &rule[..]].concat());
+        hashes[usize::from(part(&rule).is_worded_by_server())].update([b" ", &rule[..]].concat());
     }
     hashes.map(|hash| u64::from_le_bytes(hash.finalize()[..8].try_into().expect("eight bytes")))
 }

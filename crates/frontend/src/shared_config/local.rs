@@ -2,6 +2,7 @@
 //!
 //! A server that refuses a user's rules gets that user without any right: leaving a rule out might grant too much.
 
+use super::file_users::Amendments;
 use super::{AclScan, user_names};
 use crate::keyspace::Commands;
 use redisraft_model::bridge::Answer;
@@ -109,6 +110,19 @@ impl Local {
     /// Undoes whatever has changed the server behind the cluster's back.
     pub fn enforce(&mut self, server: &impl Commands) {
         self.apply_all(server, &State::default());
+    }
+
+    /// Gives the server these changes of shared users ahead of the log.
+    pub fn preview(&mut self, server: &impl Commands, amendments: Amendments) {
+        for (name, added) in amendments {
+            let rules = self
+                .state
+                .users
+                .get(&name)
+                .zip(added)
+                .map(|(user, added)| self.state.with_existing_roles(&[&user.rules[..], &added].concat()));
+            self.apply_user(server, &name, rules.as_deref());
+        }
     }
 
     /// The server is known to have `before`.
@@ -336,7 +350,7 @@ fn overridden(server: &impl Commands) -> BTreeMap<String, String> {
     server.setting(OVERRIDES).and_then(|text| overrides::parse(&text).ok()).unwrap_or_default()
 }
 
-fn shown(name: &[u8]) -> String {
+pub(super) fn shown(name: &[u8]) -> String {
     let (kind, name) = roles::role_of(name).map_or(("user", name), |role| ("role", role));
     format!("{kind} '{}'", name.escape_ascii())
 }

@@ -158,6 +158,11 @@ impl Logins {
         self.logins.get(&client)?.proofs.iter().find(|(it, _)| it == user).map(|(_, rule)| rule)
     }
 
+    /// Whether the server has every change that was committed before its node started or joined.
+    pub fn has_heard(&self) -> bool {
+        self.has_heard
+    }
+
     pub fn has_ended(&self, client: u64) -> bool {
         self.ended.contains(&client)
     }

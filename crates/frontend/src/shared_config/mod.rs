@@ -3,6 +3,7 @@
 
 mod acl_scan;
 mod commands;
+pub mod file_users;
 pub mod gossip;
 pub mod join_login;
 mod local;

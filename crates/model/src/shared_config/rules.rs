@@ -118,6 +118,13 @@ pub enum Part {
     Other,
 }
 
+impl Part {
+    /// Whether servers of different releases describe this part of the same user in different words.
+    pub fn is_worded_by_server(self) -> bool {
+        matches!(self, Part::Commands | Part::Selectors | Part::Other)
+    }
+}
+
 /// What a rule does to the earlier ones of its part.
 enum Effect {
     /// It leads back to [`BASE`].

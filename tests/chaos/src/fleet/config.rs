@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::features::{Feature, Features};
 
 const SHIPPED: &str = include_str!("../../../../packaging/raft.conf");
-/// The `requirepass` of all files. It stays there when the cluster's password changes, as the log outranks the files.
+/// The `requirepass` of all files. It stays there when the cluster's password changes, and is no edit then.
 pub const FIRST_PASSWORD: &str = "first-password";
 
 /// The feature that each line of the shipped file turns on.
