@@ -65,7 +65,8 @@ start() {
         return
     fi
     local port how=(init)
-    local module=(--loadmodule "$REDISRAFT_SO" election-timeout=20000 main-stall-limit=0 disk-stall-limit=0 log-fsync=no)
+    local module=(--loadmodule "$REDISRAFT_SO" election-timeout=20000 main-stall-limit=0 disk-stall-limit=0 log-fsync=no
+        share-config=no)
     if [ "$1" = gateway ]; then
         start_server "$LEADER_PORT" "${module[@]}" "addr=127.0.0.1:$LEADER_PORT" follower-proxy=yes
         redis-cli -e -p "$LEADER_PORT" raft.cluster init >/dev/null

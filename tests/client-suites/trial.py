@@ -48,6 +48,7 @@ def start(port, kind, directory, settings):
     if kind != "plain":
         forwards = "yes" if kind == "follower" else "no"
         lines += [f'loadmodule "{os.environ["REDISRAFT_SO"]}" addr=127.0.0.1:{port} follower-proxy={forwards} {settings}']
+        lines += ["raft.share-config no"]  # the suites set shared settings together with others, and in transactions
     lines += [f'loadmodule "{os.path.abspath(module)}"' for module in os.environ.get("EXTRA_MODULES", "").split()]
     (directory / "redis.conf").write_text("\n".join(lines) + "\n")
     return subprocess.Popen([os.environ.get("REDIS_SERVER", "redis-server"), "redis.conf"], cwd=directory, stdout=sys.stderr)

@@ -1,5 +1,6 @@
 //! Users and settings that belong to the cluster, and nodes that differ in their own.
 
+mod default;
 mod files;
 mod logins;
 pub mod roles;

@@ -178,7 +178,7 @@ impl Node {
         let mut needs = Needs::default();
         let memberships = memberships.map(read).inspect(|entry| needs.saw(entry.index, &entry.payload));
         let mut ledger = Ledger::new(start.snapshot.as_ref(), memberships);
-        ledger.start(world.bridge(), start.settings.share_config);
+        ledger.start(world.bridge(), &start.settings);
         let snapshots = Snapshots::new(start.snapshot);
         let restored = Restored {
             term: start.hard_state.term,

@@ -21,6 +21,7 @@ use redisraft_groups::steps::{Context, GroupServer, NO_GROUP, Steps};
 use redisraft_groups::workers::GroupWorkers;
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft_model::replies::errors::NO_CLUSTER;
+use redisraft_model::settings::ShareConfig;
 use redisraft_model::time::clock;
 use redisraft_resp::Part;
 use std::cell::RefCell;
@@ -194,7 +195,7 @@ fn adopt_settings(ctx: &Ctx, state: &'static Admin, metadata: &[u8]) -> Done {
         return ctx.reply_status("OK");
     };
     let values: Vec<String> = edit.items.settings.iter().map(|(name, it)| format!("{name} '{it}'")).collect();
-    if state.sharing.is_on() || module_settings::current().share_config {
+    if state.sharing.is_on() || module_settings::current().share_config == ShareConfig::Yes {
         log::info!("this cluster takes the settings of the deployment: {}", values.join(", "));
         return requests::ask(ctx, state, AdminRequest::Edit(edit));
     }

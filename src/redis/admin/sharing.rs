@@ -15,8 +15,9 @@ use redisraft_frontend::shared_config::{
 };
 use redisraft_model::bridge::{AdminRequest, Answer, RequestId, ToNode};
 use redisraft_model::server::version::Server as Release;
+use redisraft_model::settings::ShareConfig;
 use redisraft_model::shared_config::{
-    Asker, Change, CheckedRights, Edit, FromServer, Scope, ToServer, Word, roles,
+    Asker, Change, CheckedRights, Edit, FromServer, SWITCH, Scope, ToServer, Word, roles,
 };
 use redisraft_model::time::clock;
 use redisraft_resp::Reply;
@@ -145,7 +146,7 @@ impl Sharing {
         Owner::of(Situation {
             state: state.serving.bridge.status().state,
             is_shared: state.serving.shares_users.get(),
-            is_wished: settings.share_config,
+            wish: settings.share_config,
             seeks_cluster: !settings.seeds.is_empty() && !state.seeds.awaits_init(),
         })
     }
@@ -246,16 +247,39 @@ impl Sharing {
             }
             ToServer::Confirmed(question) => {
                 state.serving.shares_users.set(self.is_on()); // an expected change may never be committed
+                self.warn_if_unshared(state);
                 logins::confirm(ctx, state, question);
                 return Sharing::propose_files(ctx, state);
             }
             ToServer::Expect => return state.serving.shares_users.set(true),
+            ToServer::Founded => {
+                if module_settings::current().share_config == ShareConfig::Auto {
+                    let words = ["CONFIG", "SET", SWITCH, "yes"].map(str::as_bytes);
+                    if let Err(error) = (ThisServer { ctx, state }).call(0, &words) {
+                        log::error!(
+                            "the new cluster does not share its users, as {SWITCH} cannot be set: {error}"
+                        );
+                    }
+                }
+                return;
+            }
             ToServer::Describe => {
                 self.survey.borrow_mut().must_describe = true;
                 return self.read_values(ctx, state);
             }
         };
         state.serving.bridge.tell_raft(ToNode::Sharing(reply));
+    }
+
+    /// Called before each confirmation. The first one shows whether the cluster shares its users.
+    fn warn_if_unshared(&self, state: &Admin) {
+        let is_first = !state.serving.logins.borrow().has_heard() && state.serving.gateway.is_none();
+        if is_first && !self.is_on() && module_settings::current().share_config == ShareConfig::Auto {
+            log::warn!(
+                "each node of this cluster has its own users, so a login that you revoke works on at the others: set \
+                 {SWITCH} to yes, or to no if you want that. See docs/users.md#turn-sharing-on"
+            );
+        }
     }
 
     /// Asks the cluster to carry out a command that it [takes](Sharing::takes).

@@ -53,6 +53,7 @@ use redisraft_frontend::roles::Roles;
 use redisraft_frontend::shared_config::logins::Logins;
 use redisraft_model::bridge::Bridge;
 use redisraft_model::server::version::Server;
+use redisraft_model::settings::ShareConfig;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -198,12 +199,15 @@ impl Serving {
     }
 
     pub fn may_share_users(&self) -> bool {
-        self.shares_users.get() || module_settings::current().share_config
+        self.shares_users.get() || module_settings::current().share_config == ShareConfig::Yes
     }
 
     /// Whether nothing may be sent to the leader in this client's name yet: see `frontend/shared_config/logins.rs`.
     pub fn awaits_login(&self, client: u64) -> bool {
-        !self.logins.borrow().is_confirmed(client) && self.may_share_users()
+        let logins = self.logins.borrow();
+        let is_unknown =
+            || !logins.has_heard() && module_settings::current().share_config == ShareConfig::Auto;
+        !logins.is_confirmed(client) && (self.may_share_users() || is_unknown())
     }
 
     /// Ends `READONLY` and forwarding when the calling client next changes its user. That is also how `RESET` is detected,

@@ -136,7 +136,8 @@ impl Setup {
         Self { module, machine: Some(machine), io_threads: io_threads(), ..setup }
     }
 
-    /// A server with the module, on a free port, with the log in `raftlog` and 127.0.0.1 as its address.
+    /// A server with the module, on a free port, with the log in `raftlog` and 127.0.0.1 as its address. It shares
+    /// no users and settings unless it gets the argument `share-config`.
     pub fn with_module() -> Self {
         let setup = Self::plain();
         let address = format!("addr=127.0.0.1:{}", setup.port);
@@ -237,6 +238,10 @@ impl Server {
         }
         if let Some(arguments) = &self.setup.module {
             command.arg("--loadmodule").arg(self.library()).args(arguments);
+            // Most tests give one node a timeout or a limit of its own, often while it has no leader.
+            if !arguments.iter().any(|argument| argument.contains("share-config")) {
+                command.arg("share-config=no");
+            }
         }
         let output = if self.setup.output_is_socket { socket_into(log) } else { log.into() };
         let errors = output.try_clone().expect("a second handle of the output");

@@ -20,6 +20,7 @@ use redisraft_model::bridge::RequestId;
 use redisraft_model::cluster::address::Addresses;
 use redisraft_model::cluster::members::{Member, Members};
 use redisraft_model::settings::Settings;
+use redisraft_model::settings::ShareConfig;
 use redisraft_net::{OLDEST_VERSION, PROTOCOL_VERSION};
 use redisraft_node::{Fatal, runtime};
 use redisraft_storage::log::{Entry, HardState, Identity, Kind, LogError, Options, Recovery, WriteRequest};
@@ -101,7 +102,7 @@ pub fn settings(plan: &Plan, id: NodeId) -> Settings {
         },
         read_lease: plan.has(Feature::Leases),
         follower_proxy: plan.has(Feature::Gateways) && !plan.has(Feature::Redirects),
-        share_config: plan.has(Feature::Users),
+        share_config: if plan.has(Feature::Users) { ShareConfig::Yes } else { ShareConfig::No },
         read_lease_ms: plan.read_lease_ms,
         replication_port: plan.replication_port,
         snapshot_req_max_count: plan.snapshot_parts,

@@ -65,7 +65,7 @@ impl Users {
                     !is_confirmed
                 });
             }
-            ToServer::Expect => return,
+            ToServer::Expect | ToServer::Founded => return,
             ToServer::Describe => {
                 let mut edit = Edit::of_users(Scope::Begin { after: self.state.version }, []);
                 edit.items.settings.insert(SWITCH.into(), "yes".into());

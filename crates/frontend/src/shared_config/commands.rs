@@ -114,6 +114,9 @@ fn settings(arguments: &[&[u8]]) -> Result<Edit, String> {
         if name == SWITCH && arguments.len() > 2 {
             return Err(failed("set it separately"));
         }
+        if name == SWITCH && !["yes", "no"].contains(&value.to_lowercase().as_str()) {
+            return Err(failed("a cluster that shares its users takes only yes or no"));
+        }
         edit.items
             .settings
             .insert(name.into(), if name == SWITCH { value.to_lowercase() } else { value.into() });
@@ -186,6 +189,7 @@ mod tests {
             ("ACL SETUSER a\tb", "can't contain spaces"),
             ("ACL SETUSER a (+get", "Unmatched"),
             ("CONFIG SET maxmemory 1 hz 1", "'hz') - it is no setting of the whole cluster"),
+            ("CONFIG SET raft.share-config auto", "yes or no"),
             ("CONFIG SET maxmemory 1 MAXMEMORY 2", "duplicate"),
             ("CONFIG SET maxmemory 1 raft.share-config no", "separately"),
         ] {

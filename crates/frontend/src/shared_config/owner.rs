@@ -1,6 +1,7 @@
 //! Decides who carries out a change of users or shared settings at this node, so that `OK` means that it will last.
 
 use super::is_shared;
+use redisraft_model::settings::ShareConfig;
 use redisraft_model::status::State;
 
 const WAS_REMOVED: &str =
@@ -28,18 +29,19 @@ pub struct Situation {
     /// The server has the cluster's users, or knows that they will come.
     pub is_shared: bool,
     /// This node's `raft.share-config`.
-    pub is_wished: bool,
+    pub wish: ShareConfig,
     /// It has seeds, and does not know that they are without a cluster.
     pub seeks_cluster: bool,
 }
 
 impl Owner {
-    pub fn of(Situation { state, is_shared, is_wished, seeks_cluster }: Situation) -> Owner {
+    pub fn of(Situation { state, is_shared, wish, seeks_cluster }: Situation) -> Owner {
         match state {
-            State::Uninitialized if is_wished && seeks_cluster => Owner::Nobody(SEEKS_CLUSTER),
+            State::Uninitialized if wish != ShareConfig::No && seeks_cluster => Owner::Nobody(SEEKS_CLUSTER),
             State::Uninitialized => Owner::Server,
             State::Loading | State::Up if is_shared => Owner::Cluster,
-            _ if !is_wished && !is_shared => Owner::Server,
+            _ if wish == ShareConfig::No && !is_shared => Owner::Server,
+            State::Loading | State::Up if wish == ShareConfig::Auto => Owner::Server,
             State::Loading | State::Up => Owner::ClusterOnceShared,
             State::Removed => Owner::Nobody(WAS_REMOVED),
             State::Joining => Owner::Nobody(IS_JOINING),
@@ -78,11 +80,14 @@ mod tests {
             (State::Loading, true, Owner::ClusterOnceShared),
             (State::Removed, false, Owner::Nobody(WAS_REMOVED)),
         ] {
-            let situation = Situation { state, is_shared: false, is_wished: true, seeks_cluster };
+            let situation = Situation { state, is_shared: false, wish: ShareConfig::Yes, seeks_cluster };
             assert_eq!(Owner::of(situation), expected);
-            assert_eq!(Owner::of(Situation { is_wished: false, ..situation }), Owner::Server);
+            assert_eq!(Owner::of(Situation { wish: ShareConfig::No, ..situation }), Owner::Server);
+            let by_default = if state == State::Loading { Owner::Server } else { expected };
+            assert_eq!(Owner::of(Situation { wish: ShareConfig::Auto, ..situation }), by_default);
         }
-        let joined = Situation { state: State::Up, is_shared: true, is_wished: false, seeks_cluster: false };
+        let joined =
+            Situation { state: State::Up, is_shared: true, wish: ShareConfig::No, seeks_cluster: false };
         assert_eq!(Owner::of(joined), Owner::Cluster);
     }
 }

@@ -42,6 +42,16 @@ pub enum SentinelClients {
     All,
 }
 
+/// Whether the users and some settings belong to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShareConfig {
+    /// It becomes `Yes` when this node founds a cluster. Any other node does as its cluster does, so an upgrade never
+    /// replaces the users of a node.
+    Auto,
+    Yes,
+    No,
+}
+
 /// What a cluster does with a command that several groups would refuse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SlotRules {
@@ -288,6 +298,10 @@ impl Choices for LogLevel {
         &[LogLevel::Debug, LogLevel::Verbose, LogLevel::Notice, LogLevel::Warning];
 }
 
+impl Choices for ShareConfig {
+    const VARIANTS: &'static [Self] = &[Self::Auto, Self::Yes, Self::No];
+}
+
 impl Choices for SlotRules {
     const VARIANTS: &'static [Self] = &[Self::Off, Self::Count, Self::Enforce];
 }
@@ -527,7 +541,7 @@ settings! {
     /// Commands that run locally and are never intercepted, separated by commas or blanks.
     ignored_commands: String, "ignored-commands", text("", Syntax::Any);
     /// Whether the users and the settings of `shared_config::SETTINGS` belong to the cluster.
-    share_config: bool, "share-config", switch(false);
+    share_config: ShareConfig, "share-config", choice(0, &["auto", "yes", "no"], &[]);
     /// Values that this node uses in place of the shared ones, as `name=value` pairs.
     override_config: String, "override-config", text("", Syntax::Any);
     /// A user that this node keeps as its own files define it, although users are shared; empty = none.

@@ -32,6 +32,8 @@ pub enum ToServer {
     Confirmed(u64),
     /// Another member has the cluster's users in a version that this server lacks.
     Expect,
+    /// This node has founded its cluster.
+    Founded,
 }
 
 #[derive(Debug)]

@@ -18,7 +18,8 @@ use redisraft_consensus::{EntryMeta, NodeId, Position};
 use redisraft_model::bridge::{Answer, RequestId, Restored, ToMain};
 use redisraft_model::cluster::members::{Member, Members};
 use redisraft_model::server::capabilities::Capabilities;
-use redisraft_model::shared_config;
+use redisraft_model::settings::ShareConfig;
+use redisraft_model::shared_config::{self, ToServer};
 use redisraft_model::startup::setup::Setup;
 use redisraft_model::status::State;
 use redisraft_net::client::Client;
@@ -283,7 +284,8 @@ impl Runtime {
     fn restored_config(&self) -> Vec<u8> {
         match &self.setup.restored_config {
             Some(whole)
-                if self.without_cluster == State::Uninitialized && self.setup.settings.share_config =>
+                if self.without_cluster == State::Uninitialized
+                    && self.setup.settings.share_config != ShareConfig::No =>
             {
                 log::info!("the new cluster has the users and settings of the backup");
                 whole.encode()
@@ -366,6 +368,7 @@ impl Runtime {
                 // `Follow` goes before the answer, so that the main thread lets no other client block in between.
                 let cluster_id = log.identity().cluster_id.clone();
                 self.start_new_node(log, position)?;
+                self.world.bridge.tell_main(ToMain::Sharing(ToServer::Founded));
                 self.world.bridge.answer(request_id, Answer::Created { cluster_id });
             }
             Err(reason) => {

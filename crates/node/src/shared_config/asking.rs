@@ -9,6 +9,7 @@ use super::view::{Effect, RESEND_US, View};
 use crate::frames::{EditOutcome, Made, SharingFrame};
 use redisraft_consensus::Term;
 use redisraft_model::bridge::{Answer, RequestId};
+use redisraft_model::settings::ShareConfig;
 use redisraft_model::shared_config::{Change, Edit, EditId, SWITCH};
 use std::collections::VecDeque;
 
@@ -171,7 +172,7 @@ impl Asking {
         let may_ask = request.request_id.is_none()
             || request.sent.is_some()
             || ledger.committed().is_on()
-            || !view.settings.share_config;
+            || view.settings.share_config != ShareConfig::Yes;
         let is_in_term = request.sent.as_ref().is_none_or(|sent| sent.term == term);
         let Some(leader) = view.raft.leader().filter(|_| may_ask && is_in_term) else {
             if request.sent.is_some() {
@@ -202,7 +203,10 @@ impl Asking {
 
     /// Offers this server's users and settings to the cluster, if the setting asks for that and nothing is in the way.
     fn begin(&mut self, view: &View, ledger: &Ledger, differences: &Differences, effects: &mut Vec<Effect>) {
-        if !view.settings.share_config || ledger.committed().is_on() || !ledger.is_settled() {
+        if view.settings.share_config != ShareConfig::Yes
+            || ledger.committed().is_on()
+            || !ledger.is_settled()
+        {
             self.hindered_since_us = None;
             return;
         }

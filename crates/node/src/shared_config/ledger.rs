@@ -14,6 +14,7 @@
 use super::recent::RecentChanges;
 use redisraft_consensus::Index;
 use redisraft_model::bridge::{Bridge, ToMain};
+use redisraft_model::settings::{Settings, ShareConfig};
 use redisraft_model::shared_config::{Change, SWITCH, State, ToServer};
 use redisraft_storage::log::Entry;
 use redisraft_storage::snapshot::About;
@@ -83,11 +84,11 @@ impl Ledger {
         state
     }
 
-    /// `is_wished` is this node's `raft.share-config`.
-    pub(crate) fn start(&mut self, bridge: &Bridge, is_wished: bool) {
+    pub(crate) fn start(&mut self, bridge: &Bridge, settings: &Settings) {
         if let Some(whole) = self.latest() {
             self.tell(bridge, whole.into());
         }
+        let is_wished = settings.share_config == ShareConfig::Yes;
         self.catch_up = Some(CatchUp { goal: 0, expects_users: is_wished && self.told == 0 });
     }
 

@@ -41,6 +41,7 @@ use deciding::{Deciding, Step};
 use differences::{BeforeServing, Differences};
 use redisraft_consensus::{Input, NodeId, Role};
 use redisraft_model::bridge::ToMain;
+use redisraft_model::settings::ShareConfig;
 use redisraft_model::shared_config::profile::COMPARED;
 use redisraft_model::shared_config::{CheckId, FromServer, ToServer};
 use redisraft_storage::log::{Entry, Kind};
@@ -205,7 +206,7 @@ impl Node {
     /// Whether this node's server can tell if its users are to be the cluster's. A leader says so in its profile.
     pub(super) fn knows_of_sharing(&self) -> bool {
         let is_known = |leader| self.sharing.differences.has_profile_of(leader);
-        self.settings.share_config || self.raft.leader().is_some_and(is_known)
+        self.settings.share_config == ShareConfig::Yes || self.raft.leader().is_some_and(is_known)
     }
 
     /// Whether this elected node leaves its server a replica, because it hands over to a voter that does not differ.

@@ -6,6 +6,7 @@ use crate::frames::{EditOutcome, Frame, Made, SharingFrame};
 use redisraft_consensus::{Body, NodeId};
 use redisraft_model::bridge::{AdminRequest, Answer, ToMain, ToNode};
 use redisraft_model::settings::Settings;
+use redisraft_model::settings::ShareConfig;
 use redisraft_model::shared_config::profile::Profile;
 use redisraft_model::shared_config::{Change, Edit, EditId, FromServer, SWITCH, Scope, ToServer};
 use redisraft_storage::log::{Entry, Kind};
@@ -186,7 +187,7 @@ fn an_outdated_request_returns_to_the_server_when_that_has_the_new_rights() {
 #[test]
 fn sharing_begins_when_every_member_can_follow_and_this_one_does_not_differ() {
     let mut leader = Driven::leader_of_three();
-    let settings = Arc::new(Settings { share_config: true, ..settings() });
+    let settings = Arc::new(Settings { share_config: ShareConfig::Yes, ..settings() });
     leader.node.on_settings(&mut leader.world, settings).unwrap();
     for (id, value) in [(1, "0"), (2, "1"), (3, "1"), (2, "0")] {
         assert_eq!(leader.told(), []);

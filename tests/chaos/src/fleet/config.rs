@@ -40,6 +40,7 @@ pub fn raft_conf(features: &Features, blanks: &Blanks) -> String {
         SHIPPED.lines().filter(|it| !it.starts_with('#')).filter_map(|it| it.split_once(' '))
     {
         if LINES.iter().any(|(line, feature)| *line == name && !features.contains(feature)) {
+            text.extend((name == "raft.share-config").then_some("raft.share-config no\n"));
             continue;
         }
         let value = match name {
