@@ -2,6 +2,7 @@
 
 mod default;
 mod files;
+mod kills;
 mod logins;
 pub mod roles;
 mod settings;

@@ -104,7 +104,15 @@ impl Caller {
     pub fn push(&self, records: &UsersAndSettings) -> Result<String, String> {
         let mut bytes = Vec::new();
         records.encode(&mut bytes);
-        match self.ask(UsersCall::Push { records: &bytes })? {
+        self.ask_for_status(UsersCall::Push { records: &bytes })
+    }
+
+    pub fn kill(&self, user: &[u8]) -> Result<String, String> {
+        self.ask_for_status(UsersCall::Kill { user })
+    }
+
+    fn ask_for_status(&self, call: UsersCall) -> Result<String, String> {
+        match self.ask(call)? {
             Reply::Status(word) => Ok(word),
             _ => Err(MALFORMED.into()),
         }

@@ -106,11 +106,12 @@ pub fn spread(state: &'static Admin, request_id: RequestId, edit: &Edit, since: 
     for callee in callees {
         let (name, records, spreading) =
             (callee.name.clone(), spreading.borrow().records.clone(), spreading.clone());
+        let killed = spreading.borrow().killed.clone();
         let then = move |reply| {
             spreading.borrow_mut().hear(&name, reply);
             conclude(&spreading.borrow());
         };
-        call(state, callee, move |it| it.push(&records), then);
+        call(state, callee, move |it| killed.map_or_else(|| it.push(&records), |user| it.kill(&user)), then);
     }
 }
 
@@ -127,11 +128,13 @@ pub fn users_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
             let checked_rights = ctx.user_name().and_then(|name| state.sharing.checked_rights(name.bytes()));
             requests::block(ctx, state, replies::plain, requests::SHORT_MS, |request_id| {
                 let request = AdminRequest::Edit(Edit { checked_rights, ..edit.clone() });
-                let request = ToNode::Admin { request_id, request };
+                let (request, client) = (ToNode::Admin { request_id, request }, ctx.client_id());
+                state.sharing.kills.begin(client, &edit);
                 logins::when_confirmed(ctx, state, request_id, move |_| {
                     state.serving.bridge.tell_raft(request)
                 });
                 state.pending_requests.intercept(request_id, move |_, answer| {
+                    state.sharing.kills.end(state, client, &answer);
                     let answer = gossip::merged(&state.sharing.local(), &edit.items, answer);
                     state.pending_requests.answer(request_id, answer)
                 });

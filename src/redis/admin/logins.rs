@@ -146,7 +146,7 @@ fn is_owed(client: u64) -> bool {
 }
 
 /// Closes these connections when they have their replies, and then deletes the users that were spared for them.
-fn close_when_answered(ctx: &Ctx, state: &'static Admin, mut clients: Vec<u64>) {
+pub fn close_when_answered(ctx: &Ctx, state: &'static Admin, mut clients: Vec<u64>) {
     clients.extract_if(.., |client| !is_owed(*client)).for_each(|client| close(state.serving, client));
     match clients.is_empty() {
         true => state.sharing.delete_spared(&ThisServer { ctx, state }),

@@ -16,6 +16,7 @@ pub mod group_users;
 pub mod groups;
 pub mod import;
 pub mod init_from;
+pub mod kills;
 pub mod logins;
 pub mod membership;
 pub mod migrations;

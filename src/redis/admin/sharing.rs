@@ -2,6 +2,7 @@
 
 use crate::redis::acl;
 use crate::redis::admin::file_users::{Files, user_lines};
+use crate::redis::admin::kills::{self, Kills};
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{Admin, group_users, logins, replies, requests};
 use crate::redis::config::module_settings;
@@ -9,6 +10,7 @@ use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, client_list, info, timers};
 use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::keyspace::Commands;
+use redisraft_frontend::shared_config::kills::{BY_FORMER_LEADER, Kill};
 use redisraft_frontend::shared_config::owner::{Owner, Situation};
 use redisraft_frontend::shared_config::{
     self, AclScan, Circumstances, Local, Survey, mistakes, opens_channels, spreading,
@@ -32,6 +34,7 @@ pub struct Sharing {
     survey: RefCell<Survey>,
     files: Option<Files>,
     pub awaiting: logins::Awaiting,
+    pub kills: Kills,
 }
 
 impl Circumstances for ThisServer<'_> {
@@ -68,6 +71,7 @@ impl Sharing {
             survey: RefCell::default(),
             files,
             awaiting: Default::default(),
+            kills: Kills::default(),
         }
     }
 
@@ -85,6 +89,7 @@ impl Sharing {
     fn apply(&self, ctx: &Ctx, state: &'static Admin, change: &Change) {
         self.files.iter().for_each(|files| files.before_change(self.local().state(), change));
         logins::apply(ctx, state, &self.local, change);
+        self.kills.apply(ctx, state, &self.local(), change);
         self.preview_files(&ThisServer { ctx, state });
         state.serving.shares_users.set(self.is_on());
     }
@@ -111,6 +116,7 @@ impl Sharing {
         state.serving.shares_users.set(false);
         state.serving.logins.borrow_mut().start_over();
         self.local.replace(unshared());
+        state.serving.births.take();
         self.survey.borrow_mut().start_over();
         self.files.iter().for_each(Files::leave);
     }
@@ -155,6 +161,14 @@ impl Sharing {
     /// the server.
     pub fn takes(&self, state: &Admin, command: &[&Str]) -> bool {
         let words = bytes(command);
+        if let Some(Kill { user, .. }) = Kill::parse(&words) {
+            let is_shared = |local: Ref<Local>| {
+                local.state().users.contains_key(user)
+                    && !local.is_own_user(user)
+                    && roles::role_of(user).is_none()
+            };
+            return self.local.try_borrow().is_ok_and(is_shared);
+        }
         // Most commands need no look at the node's status.
         let is_shared = shared_config::is_shared(&words, true) && self.owner(state).takes(&words);
         is_shared || api::is_since_7_2() && shared_config::breaks_listing(&words)
@@ -292,7 +306,7 @@ impl Sharing {
             || self.edit(&ThisServer { ctx, state }, command).map_err(|reason| format!("ERR {reason}")),
             Err,
         );
-        let reply = if command[1].is("deluser") || command[1].is("delrole") {
+        let reply = if ["deluser", "delrole", "kill"].iter().any(|it| command[1].is(it)) {
             replies::count
         } else {
             replies::plain
@@ -303,7 +317,10 @@ impl Sharing {
         match edit {
             Ok(edit) => requests::block(ctx, state, reply, requests::SHORT_MS, |request_id| {
                 let until_us = clock::now_us() + 2 * module_settings::current().server_timeout_us();
-                let request = Request { client: ctx.client_id(), user, words, edit };
+                // A kill works at this server even without a leader.
+                let (client, killed) = (ctx.client_id(), edit.killed_user().map(std::slice::from_ref));
+                let closed = killed.map(|names| kills::close_here(ctx, state, names, |it, _| it == client));
+                let request = Request { client, user, words, edit, closed };
                 logins::when_confirmed(ctx, state, request_id, move |ctx| {
                     match request.user.is_none() || request.is_allowed(ctx, state) {
                         true => request.begin(ctx, state, request_id, until_us),
@@ -327,6 +344,9 @@ impl Sharing {
     }
 
     fn edit(&self, server: &ThisServer, command: &[&Str]) -> Result<Edit, String> {
+        if let Some(kill) = Kill::parse(&bytes(command)) {
+            return Ok(Edit::killing(kill.user));
+        }
         if !command[1].is("load") {
             let is_new = |name: &[u8]| match roles::role_of(name) {
                 Some(role) => server.call(0, &[b"ACL", b"GETROLE", role]) == Ok(Reply::Nil),
@@ -353,6 +373,8 @@ struct Request {
     user: Option<Word>,
     words: Vec<OwnedStr>,
     edit: Edit,
+    /// For a kill: the connections that it has closed at this server.
+    closed: Option<u64>,
 }
 
 impl Request {
@@ -392,7 +414,12 @@ impl Request {
         let request = AdminRequest::Edit(Edit { checked_rights, ..self.edit.clone() });
         state.serving.bridge.tell_raft(ToNode::Admin { request_id, request });
         let since = state.sharing.local().state().version;
+        state.sharing.kills.begin(self.client, &self.edit);
         state.pending_requests.intercept(request_id, move |ctx, answer| match answer {
+            _ if state.sharing.kills.end(state, self.client, &answer) => {}
+            Answer::Count(_) if let Some(closed) = self.closed => {
+                self.killed(ctx, state, request_id, since, closed)
+            }
             Answer::Count(deleted) => {
                 if self.edit.scope == Scope::AllUsers {
                     state.sharing.reread_files(&ThisServer { ctx, state });
@@ -402,6 +429,27 @@ impl Request {
             Answer::Outdated if self.is_allowed(ctx, state) => self.send(state, request_id),
             answer => state.pending_requests.answer(request_id, answer),
         });
+    }
+
+    /// The cluster has answered the kill that was asked for at version `since`.
+    fn killed(&self, ctx: &Ctx, state: &'static Admin, request_id: RequestId, since: u64, closed: u64) {
+        let words = OwnedStr::borrow_all(&self.words);
+        let Kill { user, skips_caller } =
+            Kill::parse(&bytes(&words)).expect("its edit was made of these words");
+        let ends_caller = !skips_caller && self.user.as_deref() == Some(user);
+        let is_missed = {
+            let local = state.sharing.local();
+            local.state().version > since && local.state().users.get(user).is_some_and(|it| it.born <= since)
+        };
+        match is_missed {
+            true => state.pending_requests.answer(request_id, Answer::Refused(BY_FORMER_LEADER.into())),
+            false => {
+                group_users::spread(state, request_id, &self.edit, since, closed + u64::from(ends_caller))
+            }
+        }
+        if ends_caller {
+            logins::close_when_answered(ctx, state, vec![self.client]);
+        }
     }
 
     fn is_allowed(&self, ctx: &Ctx, state: &Admin) -> bool {

@@ -50,6 +50,7 @@ use redisraft_frontend::forwarding::Forwarding;
 use redisraft_frontend::gate::Admits;
 use redisraft_frontend::replay::fieldsets::Fieldsets;
 use redisraft_frontend::roles::Roles;
+use redisraft_frontend::shared_config::kills::Births;
 use redisraft_frontend::shared_config::logins::Logins;
 use redisraft_model::bridge::Bridge;
 use redisraft_model::server::version::Server;
@@ -74,6 +75,7 @@ pub struct Serving {
     pub tickets: tickets::Tickets,
     /// The server has the cluster's users, or knows that they will come.
     pub shares_users: Cell<bool>,
+    pub births: RefCell<Births>,
     pub waiters: wait::Waiters,
     pub wind_down: wind_down::WindDown,
     pub follower_reads: follower_reads::FollowerReads,
@@ -139,6 +141,7 @@ impl Serving {
             gateway_logins: gateway_logins::State::new(),
             tickets: Default::default(),
             shares_users: Default::default(),
+            births: Default::default(),
             waiters: Default::default(),
             wind_down: Default::default(),
             follower_reads: follower_reads::FollowerReads::new(server),

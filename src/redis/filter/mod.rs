@@ -22,7 +22,7 @@
 //! | `SHUTDOWN` of a leader | `RAFT.SHUTDOWN SHUTDOWN ..`, which hands leadership over first |
 //! | `ACL SETUSER ..` | the same, with the rights to the module's wrapper commands added |
 //! | `ACL LOAD` | `RAFT.ACL ACL LOAD`, which gives those rights to every user again |
-//! | a change of users or settings that are shared | `RAFT.ACL ACL SETUSER ..`, which asks the cluster |
+//! | a change of users or settings that are shared, `CLIENT KILL USER` | `RAFT.ACL ACL SETUSER ..`, which asks the cluster |
 //! | `ACL SAVE`, `CONFIG REWRITE` | `RAFT.ACL ACL SAVE`, which keeps shared users and settings out of the file |
 //! | `CLUSTER`, `READONLY`, `ROLE`, `INFO`, ..; `PUBSUB` and `CLIENT LIST` on a plain server | `RAFT.TOPOLOGY CLUSTER ..` |
 //! | on a group: `CLUSTER MIGRATESLOTS` and its like | `RAFT.SLOTS CLUSTER ..` |

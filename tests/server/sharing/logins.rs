@@ -12,7 +12,7 @@ fn send(connection: &mut Connection, line: &str) {
 
 /// Waits until the connection is closed, and asserts that it gets only errors before.
 #[track_caller]
-fn assert_ends(mut connection: Connection, door: &str) {
+pub fn assert_ends(mut connection: Connection, door: &str) {
     let error = loop {
         match connection.receive() {
             Ok(reply) => assert!(reply.is_error(""), "{door}: {reply}"),

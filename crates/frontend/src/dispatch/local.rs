@@ -15,8 +15,8 @@ pub enum Fact {
     IsDenied,
     /// The server has the client between `MULTI` and `EXEC`.
     IsQueuing,
-    /// The cluster must agree to this `ACL` or `CONFIG`. Asking also notes a change of users that is left to the server, so
-    /// it is asked exactly once for each such command.
+    /// The cluster must agree to this `ACL`, `CONFIG` or `CLIENT KILL`. Asking also notes a change of users that is left
+    /// to the server, so it is asked exactly once for each such command.
     IsShared,
     /// The arguments name a section of `INFO` that the module changes, or none.
     ChangesInfo,
@@ -81,7 +81,10 @@ fn wrapper<'w>(
     let is_listing =
         || has(1, "list") && Listing::parse(&(1..).map_while(&word).collect::<Vec<_>>()).is_some();
     match class {
-        Class::Local if (has(0, "acl") || has(0, "config")) && is(Fact::IsShared) => {
+        Class::Local
+            if (has(0, "acl") || has(0, "config") || has(0, "client") && has(1, "kill"))
+                && is(Fact::IsShared) =>
+        {
             match is(Fact::IsQueuing) {
                 // The server refuses an unknown command, and with it the transaction.
                 true => Some(IN_TRANSACTION),

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `PULL digest name` | the leader | [`SAME`], [`NEW`], [`OFF`], or the next records after that name, which end with none |
 //! | `PUSH records` | any node | when they are merged and committed: `OK`, or [`CONFLICT`] if this group has a later one |
+//! | `KILL name` | any node | when `CLIENT KILL USER` is committed: `OK` |
 //!
 //! A leader pulls from each group, merges what it lacks, and pushes what that group lacks. Either one's call suffices, as
 //! a group that was down may not know the other's password yet. A suspended group only pulls, as it may be a clone.
@@ -51,6 +52,8 @@ pub enum UsersCall<'w> {
     Pull { digest: u64, after: &'w [u8] },
     /// Encoded [`UsersAndSettings`].
     Push { records: &'w [u8] },
+    /// Closes the connections of this user.
+    Kill { user: &'w [u8] },
 }
 
 impl<'w> UsersCall<'w> {
@@ -60,6 +63,7 @@ impl<'w> UsersCall<'w> {
                 vec![b"PULL".into(), digest.to_string().into(), after.into()]
             }
             UsersCall::Push { records } => vec![b"PUSH".into(), records.into()],
+            UsersCall::Kill { user } => vec![b"KILL".into(), user.into()],
         }
     }
 
@@ -67,6 +71,7 @@ impl<'w> UsersCall<'w> {
         match *words {
             [b"PULL", digest, after] => Some(UsersCall::Pull { digest: number(digest)?, after }),
             [b"PUSH", records] => Some(UsersCall::Push { records }),
+            [b"KILL", user] => Some(UsersCall::Kill { user }),
             _ => None,
         }
     }
@@ -184,6 +189,7 @@ pub fn serve(state: &State, map: Option<&Map>, leads: bool, words: &[&[u8]]) -> 
             }
             Served::Page(page)
         }
+        UsersCall::Kill { user } => Served::Merges(Edit::killing(user)),
         UsersCall::Push { .. } if is_new => {
             return Err("TRYAGAIN it has not fetched the users of the deployment yet".into());
         }

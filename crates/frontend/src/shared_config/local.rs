@@ -88,7 +88,7 @@ impl Local {
                 match (self.state.users.get(name), user) {
                     (None, Some(_)) => new.push(name.clone()),
                     (Some(old), Some(user)) if old.born == user.born => {}
-                    // It is deleted, or another group has deleted it and made one of that name.
+                    // It is deleted or killed, or another group has deleted it and made one of that name.
                     _ => gone.push(name.clone()),
                 }
             }
@@ -169,7 +169,10 @@ impl Local {
                 .filter(|(_, user)| roles::held_by(&user.rules).any(|it| come_or_gone.contains(&it)));
             changed.extend(holders.map(|(name, _)| name));
         }
-        gone.iter().filter(|name| !is_role(name)).for_each(|name| self.apply_user(server, name, None));
+        // The caller closes the connections of a user that is born again (`kills.rs`).
+        for name in gone.iter().filter(|name| !is_role(name) && !state.users.contains_key(*name)) {
+            self.apply_user(server, name, None);
+        }
         let (of_roles, of_users): (Vec<_>, Vec<_>) = changed.into_iter().partition(is_role);
         for (name, user) in
             of_roles.into_iter().chain(of_users).filter_map(|name| state.users.get_key_value(name))

@@ -6,6 +6,7 @@ mod commands;
 pub mod file_users;
 pub mod gossip;
 pub mod join_login;
+pub mod kills;
 mod local;
 pub mod logins;
 pub mod mistakes;

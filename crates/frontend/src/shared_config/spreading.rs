@@ -25,6 +25,8 @@ pub struct Spreading {
     pub records: UsersAndSettings,
     /// The groups whose answers are missing.
     pub awaited: Vec<Callee>,
+    /// The user whose connections the groups are to close, in place of merging the records.
+    pub killed: Option<Word>,
     has_crossed: bool,
     blockers: Vec<String>,
 }
@@ -32,7 +34,7 @@ pub struct Spreading {
 impl Spreading {
     /// `state` has the edit, which was asked for at version `since`.
     pub fn new(edit: &Edit, since: u64, state: &State, map: Option<&Map>, status: &Status) -> Spreading {
-        let mut it = Spreading::default();
+        let mut it = Spreading { killed: edit.killed_user().cloned(), ..Spreading::default() };
         match map {
             _ if edit.items.users.is_empty() || state.deployment.is_none() => {}
             None if status.needs_groups
@@ -52,7 +54,8 @@ impl Spreading {
                     false => edit.items.users.keys().collect(),
                 };
                 it.records = state.copy(names);
-                it.has_crossed = it.records.stamps.values().any(|stamp| stamp.copied > since);
+                it.has_crossed =
+                    it.killed.is_none() && it.records.stamps.values().any(|stamp| stamp.copied > since);
                 it.awaited = map.others().map(|(name, _)| Callee::of(map, name)).collect();
             }
         }
@@ -76,6 +79,10 @@ impl Spreading {
         self.awaited.is_empty().then(|| match &self.blockers[..] {
             _ if self.has_crossed => Answer::Refused(CROSSED.into()),
             [] => Answer::Count(deleted_users),
+            blockers if self.killed.is_some() => Answer::Refused(format!(
+                "the user's connections are closed in this group, but may be open in others: send the command again; {}",
+                blockers.join("; ")
+            )),
             blockers => Answer::Text(format!(
                 "PENDING the change holds in this group, and is passed on until all have it; {}",
                 blockers.join("; ")

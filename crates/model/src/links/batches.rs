@@ -6,6 +6,7 @@ use bytes::Bytes;
 /// The state of a connection with which the leader executes forwarded commands.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ForwardedSession {
+    /// The name of a shared user is followed by [`ForwardedSession::BORN`] and its `born` at the sender.
     pub user: Vec<u8>,
     pub database: i32,
     /// The client speaks RESP3.
@@ -18,6 +19,15 @@ pub struct ForwardedSession {
 const PUBLISHER: &[u8] = b"raft publisher";
 
 impl ForwardedSession {
+    /// No user's name has this byte.
+    pub const BORN: u8 = b'\t';
+
+    /// [`ForwardedSession::user`] without the `born`, and that number.
+    pub fn split_born(&self) -> (&[u8], Option<u64>) {
+        let mut parts = self.user.splitn(2, |byte| *byte == Self::BORN);
+        (parts.next().unwrap_or_default(), parts.next().and_then(redisraft_text::number))
+    }
+
     /// The session that may only publish. A leader admits it without `follower-proxy`.
     pub fn publisher() -> ForwardedSession {
         ForwardedSession { user: PUBLISHER.to_vec(), database: 0, resp3: false, leaves_untouched: false }
@@ -34,7 +44,8 @@ impl ForwardedSession {
 
     /// The ACL user whose rights count. `None` for [`ForwardedSession::publisher`].
     pub fn acl_user(&self) -> Option<&[u8]> {
-        self.user.strip_prefix(PUBLISHER).map_or(Some(&self.user), |rest| rest.strip_prefix(b" "))
+        let (user, _) = self.split_born();
+        user.strip_prefix(PUBLISHER).map_or(Some(user), |rest| rest.strip_prefix(b" "))
     }
 }
 

@@ -3,6 +3,9 @@
 use super::{Change, CheckedRights, EditId, SWITCH, State, User, UsersAndSettings, Word, rules};
 use redisraft_storage::limits::MAX_SHARED_BYTES;
 
+/// In an edit, in the place of `born`: the user keeps its rules, and loses its connections.
+const RENEWED: u64 = u64::MAX;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// The rules are added to those that the users have.
@@ -68,6 +71,12 @@ impl Edit {
             Scope::Begin { after } if state.is_on() || after != state.version => return Ok(None),
             Scope::Begin { .. } => change.is_whole = true,
             _ if !state.is_on() => return Err(format!("{SWITCH} was turned off meanwhile")),
+            // It gets no new stamp, which could outrank another group's change of that user.
+            Scope::Amend if let Some(name) = self.killed_user() => {
+                let renewed = |user: &User| (name.clone(), Some(User { born: version, ..user.clone() }));
+                change.items.users.extend(state.users.get(name).map(renewed));
+                return Decision::within_limit(state, change, trial);
+            }
             Scope::Amend => change.is_whole = self.items.settings.get(SWITCH).is_some_and(|it| it == "no"),
             Scope::AllUsers => {
                 let others = state.users.keys().filter(|name| !self.items.users.contains_key(*name));
@@ -98,6 +107,18 @@ impl Edit {
         let is_reset = given.first().is_some_and(|rule| rule.eq_ignore_ascii_case(b"reset"));
         let kept = before.filter(|_| self.scope == Scope::Amend && !is_reset);
         kept.iter().flat_map(|user| &user.rules).chain(given).cloned().collect()
+    }
+
+    /// Closes the connections of this user at all servers. For them it is as if the user were deleted and made again.
+    pub fn killing(name: &[u8]) -> Edit {
+        let mut edit = Edit::of_users(Scope::Amend, []);
+        edit.items.users.insert(name.into(), Some(User { born: RENEWED, rules: Vec::new() }));
+        edit
+    }
+
+    pub fn killed_user(&self) -> Option<&Word> {
+        let (name, user) = self.items.users.first_key_value()?;
+        (user.as_ref()?.born == RENEWED).then_some(name)
     }
 
     pub fn of_users(scope: Scope, users: impl IntoIterator<Item = (Word, Option<Vec<Word>>)>) -> Edit {
@@ -155,6 +176,14 @@ mod tests {
         assert!(!state.is_on() && state.users.is_empty());
         assert_eq!(make(state, begin(0)), Ok(None), "of a node that has not seen the end");
         assert_eq!(make(state, begin(6)), Ok(Some(0)));
+    }
+
+    #[test]
+    fn kill_renews_a_user_with_its_rules_and_creates_none() {
+        let state = &mut State::default();
+        make(state, edit(Scope::Begin { after: 0 }, &[("a", Some("on +get"))], Some("yes"))).unwrap();
+        [b"a", b"b"].iter().for_each(|name| _ = make(state, Edit::killing(*name)).unwrap());
+        assert_eq!(shown(state), ["a 2 on +get"]);
     }
 
     #[test]

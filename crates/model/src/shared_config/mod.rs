@@ -72,7 +72,8 @@ pub const START: &[u8] = b"*5\r\n$6\r\nSHARED\r\n";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// The version that created the user. A node that has missed a deletion still ends the connections of the former one.
+    /// The version that created the user, or that last killed its connections. A node that has missed that version
+    /// still ends the earlier connections.
     pub born: u64,
     /// See [`rules`].
     pub rules: Vec<Word>,

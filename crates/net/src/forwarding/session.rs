@@ -71,6 +71,8 @@ pub(super) struct Session {
     has_asked: bool,
     /// A tag with an endorser has been sent.
     was_endorsed: bool,
+    /// The server is of release 0.6.0, which takes a user's `born` for a part of its name.
+    omits_born: bool,
     framing: Framing,
     window: Window,
 }
@@ -148,6 +150,7 @@ impl Session {
             service: Service::Pipeline,
             has_asked: false,
             was_endorsed: false,
+            omits_born: false,
             framing: Framing::new(None),
             window: Window::Open(0),
         }
@@ -160,6 +163,7 @@ impl Session {
     /// Takes the socket out of the session. The handshake starts again on the next socket.
     pub fn disconnect(&mut self) -> Option<Socket> {
         (self.step, self.forwarded_session, self.framing) = (Step::Connection, None, Framing::new(None));
+        self.omits_born = false;
         self.socket.take()
     }
 
@@ -501,6 +505,11 @@ impl Session {
             (Step::Admission, Reply::Error(text)) if text.starts_with("ERR wrong number") => {
                 return Err(Failure::Broken("the leader is of a release that knows no tickets".into()));
             }
+            (Step::Admission, Reply::Error(text))
+                if !self.omits_born && text.as_bytes().contains(&ForwardedSession::BORN) =>
+            {
+                self.omits_born = true
+            }
             (_, Reply::Error(text)) => {
                 return Err(Failure::Answered(if text == DECLINED {
                     BatchOutcome::Declined
@@ -559,7 +568,11 @@ impl Session {
 
     fn prove(&mut self, credential: &Credential) {
         let request = self.request.as_ref().expect("there is a command");
-        let words = admission(credential, request.node, &self.nonce, &request.forwarded_session);
+        let mut forwarded_session = request.forwarded_session.clone();
+        if self.omits_born {
+            forwarded_session.user = forwarded_session.split_born().0.to_vec();
+        }
+        let words = admission(credential, request.node, &self.nonce, &forwarded_session);
         self.proven_with = Some(credential.clone());
         self.say(&Vec::from_iter(words.iter().map(Vec::as_slice)), Step::Admission);
     }

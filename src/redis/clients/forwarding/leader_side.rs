@@ -11,6 +11,7 @@ use crate::redis::sys::output;
 use redisraft_frontend::forwarding::{Nodes, Service};
 use redisraft_frontend::gateways::tickets::Proven;
 use redisraft_frontend::scripts::{HIDES_WRITES, hides_writes};
+use redisraft_frontend::shared_config::kills;
 use redisraft_frontend::slots::rules::Breach;
 use redisraft_introspection::health;
 use redisraft_model::replies::tree::Tree;
@@ -134,6 +135,9 @@ pub fn admit(
     let database = *database;
     if !forwarded_session.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
+    }
+    if state.births.borrow().is_outdated(&forwarded_session) {
+        return Err(kills::OUTDATED.into());
     }
     if database != 0 && state.slots.is_group() {
         return Err(Breach::Database.error().into());

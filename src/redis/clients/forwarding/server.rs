@@ -222,7 +222,7 @@ impl Host<Real> for Server<'_> {
     fn describe(&self, id: u64) -> Option<Description> {
         let (state, listed) = (self.state, client_list::one(self.ctx, id)?);
         let forwarded_session = ForwardedSession {
-            user: users::name_of(id)?.bytes().to_vec(),
+            user: state.births.borrow().name_for_leader(users::name_of(id)?.bytes()),
             database: api::database_of(id)?,
             resp3: listed.speaks_resp3,
             leaves_untouched: state.clients.get(id).leaves_untouched,
@@ -282,7 +282,8 @@ impl Host<Real> for Server<'_> {
 
     fn forwarded_session(&self) -> ForwardedSession {
         let resp3 = self.ctx.speaks_resp3();
-        let user = users::name_of(self.ctx.client_id()).map_or(Vec::new(), |name| name.bytes().to_vec());
+        let user = users::name_of(self.ctx.client_id())
+            .map_or(Vec::new(), |name| self.state.births.borrow().name_for_leader(name.bytes()));
         let leaves_untouched = self.state.clients.get(self.ctx.client_id()).leaves_untouched;
         ForwardedSession { user, database: self.ctx.selected_database(), resp3, leaves_untouched }
     }
