@@ -6,7 +6,11 @@
 //!
 //! * N15 A deletion outranks every change of the user that it deletes, and its stamp stays. So no copy brings that user
 //!   back: not one of a group that was down, of a backup, or of a group that has changed it meanwhile.
+//!
+//! A change that takes something away counts as many revisions. So it outranks the changes that another group has made
+//! meanwhile, unless those revoke as much.
 
+use super::rules::Part;
 use super::{Edit, SWITCH, Scope, State, User, UsersAndSettings, Word, roles, rules};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -14,13 +18,16 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 /// Far above any real counter, and far from an overflow.
 const MAX_COUNTER: u64 = 1 << 48;
+/// The revisions that a change counts as, if it revokes a login, and if it may take a right away.
+const REVOKES_LOGIN: u64 = 1 << 20;
+const REVOKES_RIGHT: u64 = 1 << 10;
 const DEFAULT: &[u8] = b"default";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     /// Counts the creations and deletions of this name, so it is odd while the user exists.
     pub life: u64,
-    /// Counts the changes in this life.
+    /// Grows with each change in this life.
     pub revision: u64,
     /// The last version in which this group took the record from a copy. It means nothing to other groups.
     pub copied: u64,
@@ -30,6 +37,16 @@ type Rank<'r> = (u64, u64, Option<&'r Vec<Word>>);
 
 fn rank<'r>(stamp: Option<&Stamp>, user: Option<&'r User>) -> Rank<'r> {
     stamp.map_or((0, 0, None), |stamp| (stamp.life, stamp.revision, user.map(|user| &user.rules)))
+}
+
+/// The revisions that a change of a user's rules counts as. Both are [`rules::shortest`].
+fn weight(before: &[Word], after: &[Word]) -> u64 {
+    let lost = || before.iter().filter(|rule| !after.contains(rule));
+    if lost().any(|rule| matches!(rules::part(rule), Part::Switch | Part::Passwords)) {
+        return REVOKES_LOGIN;
+    }
+    let forbids = after.iter().any(|rule| rule.starts_with(b"-") && !before.contains(rule));
+    if forbids || lost().any(|rule| !rule.starts_with(b"-")) { REVOKES_RIGHT } else { 1 }
 }
 
 impl UsersAndSettings {
@@ -115,9 +132,12 @@ impl State {
     pub(super) fn stamp(&self, items: &mut UsersAndSettings) {
         for (name, user) in items.users.iter().filter(|_| self.deployment.is_some()) {
             let before = self.stamps.get(name).copied().unwrap_or_default();
-            let stamp = match user.is_some() == self.users.contains_key(name) {
-                true => Stamp { revision: before.revision + 1, ..before },
-                false => Stamp { life: before.life + 1, revision: 0, ..before },
+            let stamp = match (self.users.get(name), user) {
+                (Some(former), Some(user)) => {
+                    Stamp { revision: before.revision + weight(&former.rules, &user.rules), ..before }
+                }
+                (None, None) => Stamp { revision: before.revision + 1, ..before },
+                _ => Stamp { life: before.life + 1, revision: 0, ..before },
             };
             items.stamps.insert(name.clone(), stamp);
         }
@@ -197,6 +217,24 @@ mod tests {
             rules.iter().for_each(|rule| first.set("a", *rule));
             second.make(all_of(&first)).unwrap();
             assert_eq!((second.honours(&checked_rights), second.digest), (holds, first.digest));
+        }
+    }
+
+    #[test]
+    fn revocation_outranks_the_changes_that_another_group_has_made_meanwhile() {
+        for (revocation, others) in [
+            ("!1", ["+set", "-get", "#2"]),
+            ("off", ["+set", "-get", "#2"]),
+            ("-get", ["+set", "~b", "#2"]),
+            ("resetkeys", ["+set", "~b", "#2"]),
+        ] {
+            let [mut first, mut second, _] = groups();
+            ["on", "#1", "~a", "+@read"].iter().for_each(|rule| first.set("a", Some(rule)));
+            second.make(all_of(&first)).unwrap();
+            first.set("a", Some(revocation));
+            others.iter().for_each(|rule| second.set("a", Some(rule)));
+            second.make(all_of(&first)).unwrap();
+            assert_eq!(second.rank(b"a"), first.rank(b"a"), "{revocation}");
         }
     }
 
