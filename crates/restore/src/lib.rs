@@ -40,6 +40,7 @@ mod history;
 mod job;
 mod keep_later;
 mod key_set;
+mod later_users;
 mod leader;
 pub mod maxmemory;
 mod mistake;

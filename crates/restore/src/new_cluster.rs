@@ -199,8 +199,8 @@ fn check_login(shared: &State, settings: &Settings) -> Result<(), String> {
     }
     Err(format!(
         "the users in the backups do not let '{}' log in with this node's raft.cluster-password, so no node could \
-         join, and you might be locked out. Give all new nodes the raft.cluster-user and raft.cluster-password of that \
-         moment. Or add NOUSERS to keep this node's users, or FORCE to restore the users anyway",
+         join, and you might be locked out. Give all new nodes the last raft.cluster-user and raft.cluster-password \
+         of the backups. Or add NOUSERS to keep this node's users, or FORCE to restore the users anyway",
         echo(&name)
     ))
 }
@@ -269,7 +269,9 @@ pub(super) fn write_backups(
         // Show when the backups end, because only the administrator can tell whether newer files are missing.
         None => format!("to: entry {index}, the end of these backups, {}", last_time(&catalog.folders[0])),
     };
-    Ok((shared, vec![format!("from: {:?} and the entries after it", backup.path), to]))
+    let mut lines = vec![format!("from: {:?} and the entries after it", backup.path), to];
+    lines.extend(crate::later_users::follow(&mut shared, &catalog.folders[0], index));
+    Ok((shared, lines))
 }
 
 /// The advice for a restore point whose entries can be used only up to `last_whole`. The other groups must go back too,

@@ -323,3 +323,31 @@ fn every_member_reports_a_failing_or_late_backup_copy() {
         ["60", ""]
     );
 }
+
+#[test]
+fn earlier_moment_revives_no_login_that_was_revoked_later() {
+    let _serial = serial(seconds(120));
+    let (copy, entry) = backups_after(Setup::with_module().module_argument("share-config=yes"), |node| {
+        let mut client = node.connect();
+        let mut run =
+            |lines: &str| lines.split(';').for_each(|line| assert!(!client.run(line).is_error(""), "{line}"));
+        run("ACL SETUSER app on >leaked ~* +@all;ACL SETUSER leaver on >gone;SET k past");
+        next_second();
+        let entry = node.field("raft_commit_index");
+        run(
+            "ACL SETUSER app resetpass >fresh;ACL DELUSER leaver;ACL SETUSER intruder on nopass;SET k present",
+        );
+        entry
+    });
+    let heir = Server::start(Setup::with_module());
+    let reply = init_from(&heir, copy.path(), &format!("ENTRY {entry}"));
+    ["stay deleted: leaver", "keep their later changes: app"]
+        .iter()
+        .for_each(|part| assert_has(&reply, part));
+    wait_reply(&heir, "GET k", "past");
+    wait_reply(&heir, "ACL USERS", "app default");
+    assert_eq!(
+        ["app leaked", "app fresh"].map(|it| crate::sharing::log_in(&heir, it).is_some()),
+        [false, true]
+    );
+}

@@ -155,6 +155,21 @@ impl State {
         }
     }
 
+    /// Deletes and changes the users of this state as `later` has done, and adds none. Returns those users.
+    pub fn follow_users_of(&mut self, later: &State) -> BTreeMap<Word, Option<User>> {
+        let mut items = UsersAndSettings::default();
+        for (name, user) in &self.users {
+            let now = later.users.get(name);
+            items
+                .users
+                .extend(now.is_none_or(|now| now.rules != user.rules).then(|| (name.clone(), now.cloned())));
+        }
+        self.stamp(&mut items);
+        let change = Change { version: later.version, items, ..Change::default() };
+        self.apply(&change);
+        change.items.users
+    }
+
     fn user_bytes_after(&self, items: &UsersAndSettings) -> usize {
         const WORD_OVERHEAD: usize = 14;
         let bytes = |name: &Word, user: Option<&User>| {
