@@ -21,7 +21,7 @@ pub fn follow(shared: &mut State, folder: &Folder, index: u64) -> Vec<String> {
     let followed = shared.follow_users_of(&later);
     let line = |what: &str, exists: bool| {
         let names = followed.iter().filter(|(_, user)| user.is_some() == exists);
-        let mut names: Vec<String> = names.map(|(name, _)| echo(name).to_string()).collect();
+        let mut names: Vec<String> = names.map(|(name, _)| echo(name)).collect();
         if names.len() > MAX_NAMED {
             let further = names.split_off(MAX_NAMED).len();
             names.push(format!("and {further} more"));

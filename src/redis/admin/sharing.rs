@@ -456,5 +456,6 @@ impl Request {
         let user = self.user.as_ref().and_then(|name| User::named(OwnedStr::new(name)));
         user.is_some_and(|user| user.may_run(ctx, &OwnedStr::borrow_all(&self.words)))
             && !state.serving.logins.borrow().has_ended(self.client)
+            && !state.serving.clients.get(self.client).is_closing
     }
 }

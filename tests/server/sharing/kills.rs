@@ -58,7 +58,8 @@ fn killed_user_gets_nothing_done_at_a_follower_that_lags() {
     ok(&mut admin, "ACL SETUSER app on >leaked ~* &* +@all");
     cluster.wait_converged();
     let mut thief = log_in(cluster.server_at(2), "app leaked").unwrap();
-    ok(&mut thief, "SET k old");
+    let mut schemer = log_in(cluster.server_at(2), "app leaked").unwrap();
+    [&mut thief, &mut schemer].into_iter().for_each(|connection| ok(connection, "SET k old"));
 
     // Node 2 hears nothing from the leader, and can still forward to it.
     let own_timeouts = "raft.election-timeout=3000";
@@ -69,6 +70,11 @@ fn killed_user_gets_nothing_done_at_a_follower_that_lags() {
     refused(&mut thief, "SET k forged", "NOPERM");
     refused(&mut thief, "PUBLISH news forged", "NOPERM");
     assert_eq!(log_in(cluster.server_at(1), "app fresh").unwrap().run("GET k").text(), "old");
+    schemer.send(&["ACL", "SETUSER", "app", ">leaked"]).unwrap();
+    cluster.wait_blocked(2, 1);
     cluster.proxy().heal_all();
-    assert_ends(thief, "after the lag");
+    [thief, schemer].into_iter().for_each(|connection| assert_ends(connection, "after the lag"));
+    // The requests of a node are decided in their order.
+    ok(&mut cluster.connect(2), "ACL SETUSER app");
+    assert!(log_in(cluster.server_at(0), "app leaked").is_none());
 }

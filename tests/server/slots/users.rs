@@ -55,6 +55,9 @@ fn users_hold_in_groups_that_join_were_down_or_are_restored_and_none_comes_back(
         "the deployment's users decide"
     );
     assert_eq!([&a, &b].map(|it| users(&mut it.connect(0)).join(" ")), ["ann bob default peer"; 2]);
+    let mut killed = log_in(b.server_at(0), "bob secret").unwrap();
+    assert_eq!(a.connect(0).run("CLIENT KILL USER bob").integer(), 0);
+    assert!(killed.call(&["PING"]).is_err(), "a kill reaches all groups");
     let home = tempfile::tempdir().unwrap();
     says(&mut b.connect(0), &format!("CONFIG SET raft.backup-dir {}", home.path().display()), "OK");
     std::fs::copy(back_up(b.server_at(0)), home.path().join("dump.rdb")).unwrap();
