@@ -201,7 +201,7 @@ impl Run<'_> {
         let session = Session::new(roster.clone(), random(400), Duration::from_secs(1), Arc::default());
         let cache = cache::fill(session, self.plan.has(Feature::Maxmemory));
         let warden =
-            self.plan.has(Feature::SharedConfig).then(|| warden::start(roster.clone(), random(500), number));
+            self.plan.has(Feature::SharedConfig).then(|| warden::start(nemesis.fleet, random(500), number));
         let intruder = logins::start(roster.clone());
         let mut patients = Patients::start(nemesis.fleet, number);
         let impatients = Impatients::start(nemesis.fleet, number);
@@ -215,7 +215,7 @@ impl Run<'_> {
         // What a client has met explains more than that the cluster does not serve.
         let (met, users) = (crowd.stop(), warden.map(Worker::stop));
         met?;
-        let users = users.transpose()?.unwrap_or_default();
+        let mut users = users.transpose()?.unwrap_or_default();
         nemesis.fleet.effects.add(SILENT_STATUSES, health?);
         served?;
         let dismissed = nemesis.await_service(&mut || patients.dismiss());
@@ -231,10 +231,13 @@ impl Run<'_> {
         cache.stop();
         self.audit(nemesis.fleet)?;
         nemesis.converge()?;
+        let dropped = nemesis.fleet.take_dropped_users();
+        users.deleted.extend(dropped.clone());
 
         let (fleet, bound) = (&*nemesis.fleet, self.bound);
         fleet.effects.add(REVOKED_LOGINS, intruder.stop().judge(bound)?);
         users.judge(fleet, bound)?;
+        dropped.into_iter().for_each(|user| roster.revoke(Some((user, warden::PASSWORD.to_owned()))));
         fleet.effects.add(DELETED_USERS, users.tried);
         lock(&nemesis.notes.settings).judge(fleet, bound)?;
         fleet.effects.add(OVERDUE, silence::judge(&roster, bound)?);

@@ -1,6 +1,7 @@
 //! The servers of a run: each a process of its own with the shim before its disk and clock, and a proxy between all.
 
 mod config;
+mod file_users;
 mod gateway;
 mod members;
 mod place;
@@ -61,6 +62,8 @@ pub struct Node {
     joins_with: Option<String>,
     /// Its id when the cluster last converged, unless it has lost its disk since.
     pub id: Option<String>,
+    /// The user that its files have lost at its last start.
+    dropped_user: Option<String>,
     /// The id that it had before it lost its disk.
     lost_id: Option<String>,
     /// The names of the snapshots that were damaged since then, without their extension.
@@ -120,6 +123,8 @@ pub struct Fleet {
     /// A node was wiped or damaged since then, so none may be removed.
     pub has_lost_data: bool,
     wipes: usize,
+    /// How many users have been taken out of the files.
+    dropped_users: usize,
 }
 
 /// The digest of a server's keys, and the code of its function libraries.
@@ -154,6 +159,7 @@ impl Fleet {
             spare_disks: 0,
             has_lost_data: false,
             wipes: 0,
+            dropped_users: 0,
         };
         if plan.has(Feature::Zones) {
             fleet.proxy.set_distance(BETWEEN_ZONES);
@@ -201,6 +207,7 @@ impl Fleet {
             ports,
             joins_with,
             id: None,
+            dropped_user: None,
             lost_id: None,
             damaged_snapshots: Vec::new(),
             losses: Vec::new(),
@@ -264,6 +271,7 @@ impl Fleet {
         ];
         settings.extend(self.has(Feature::Tls).then(|| ("tls-port", announced_port.to_string())));
         settings.extend(self.has(Feature::Forwarding).then(|| ("user", gateway::USER.to_owned())));
+        settings.extend(self.file_users());
         settings.extend(self.other_module("defects").map(|line| ("loadmodule", line)));
         settings.extend(tenants::settings_of_members(&self.plan));
         settings.extend(self.plan.settings_of(node));
@@ -294,7 +302,9 @@ impl Fleet {
             self.effects.add(if former.is_some() { DOWNGRADES } else { UPGRADES }, 1);
         }
         self.roster.set_release(number, former.is_some());
-        self.install(number, node.ports, &former.unwrap_or_else(module_library), node.joins_with.as_deref())?;
+        let (ports, joins_with) = (node.ports, node.joins_with.clone());
+        self.drop_file_user(number, former.is_some());
+        self.install(number, ports, &former.unwrap_or_else(module_library), joins_with.as_deref())?;
         self.nodes[number].server.relaunch();
         Ok(())
     }
@@ -316,6 +326,7 @@ impl Fleet {
         node.server.kill();
         node.lost_id = node.id.take().or(node.lost_id.take());
         node.damaged_snapshots.clear();
+        node.dropped_user = None;
         let home = self.home(number);
         fs::rename(&home, home.with_extension(format!("lost-{}", self.wipes))).map_err(setup_failed("a wipe"))
     }

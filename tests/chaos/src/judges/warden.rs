@@ -1,27 +1,28 @@
-//! An administrator who adds and deletes shared users during the faults, and the users who go on after their deletion.
+//! An administrator who adds and revokes shared users during the faults, and the users who go on afterwards.
 //!
-//! A user logs in at every node that has it. Once its deletion is answered, no node may read or write for it, or let it
-//! add itself again. A command without a reply may still have had an effect, so the converged cluster is checked too.
-//! Before the deletion its password is changed, and no node may serve a later login with the former one. Some users are
-//! not deleted, and all nodes must have them.
+//! A user logs in at every member that has it, and at the gateway. First its password is changed, or it is turned off,
+//! and no server may serve a later login. Then it is deleted, or its connections are killed. Once that is answered, no
+//! server may read or write for it, or let it add itself again. A command without a reply may still have had an effect,
+//! so the converged cluster is checked too. Some users are not revoked, and all nodes must have them.
+//! `fleet/file_users.rs` revokes users by an edit of the files.
 
 use std::time::Duration;
 
 use redisraft_sim::random::Random;
 
 use super::logins::KEY;
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, former_module};
 use crate::roster::{Change, Roster};
 use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
-use cluster::{Connection, PATIENCE, Value};
+use cluster::{Connection, PATIENCE, Server, Value};
 
 /// How long a node may take to log a user in, or to answer one that is deleted.
 const BRIEFLY: Duration = Duration::from_millis(300);
 /// Between the logins and the deletion, so that a fault can begin there.
 const PAUSE_MS: u64 = 800;
 const KEPT_PER_MILLE: u64 = 250;
-const PASSWORD: &str = "secret";
+pub const PASSWORD: &str = "secret";
 
 /// The users whose last change was answered.
 #[derive(Default)]
@@ -33,11 +34,12 @@ pub struct Users {
 }
 
 /// The worker fails when a deleted user, or a login with a revoked password, is served.
-pub fn start(roster: Roster, mut random: Random, round: usize) -> Worker<Result<Users>> {
+pub fn start(fleet: &Fleet, mut random: Random, round: usize) -> Worker<Result<Users>> {
+    let (roster, gateway) = (fleet.roster.clone(), fleet.gateway.as_ref().map(Server::port));
     Worker::start(move |goes_on| {
         let mut users = Users::default();
         for number in (0..).take_while(|_| goes_on()) {
-            users.add_and_delete(&roster, &mut random, format!("user-{round}-{number}"))?;
+            users.add_and_revoke(&roster, gateway, &mut random, format!("user-{round}-{number}"))?;
         }
         Ok(users)
     })
@@ -87,28 +89,41 @@ impl Connections {
 }
 
 impl Users {
-    fn add_and_delete(&mut self, roster: &Roster, random: &mut Random, name: String) -> Result<()> {
-        let (ports, pause_ms, is_kept) =
+    fn add_and_revoke(
+        &mut self,
+        roster: &Roster,
+        gateway: Option<u16>,
+        random: &mut Random,
+        name: String,
+    ) -> Result<()> {
+        let (members, pause_ms, is_kept) =
             (roster.ports(), random.between(20, PAUSE_MS), random.chance(KEPT_PER_MILLE));
-        let mut is_made = |line: String| roster.change(*random.pick(&ports), &line) == Change::Made;
-        let is_added = is_made(addition(&name));
+        let ports = Vec::from_iter(members.iter().copied().chain(gateway));
+        // A server of the former release does not tell the leader which connections it forwards for.
+        let (is_turned_off, is_killed) =
+            (random.chance(500), random.chance(500) && former_module().is_none());
+        let mut is_made = |line: &str| roster.change(*random.pick(&members), line) == Change::Made;
+        let is_added = is_made(&addition(&name));
         let open = (is_added && !is_kept).then(|| Connections::open(roster, &ports, &name));
         std::thread::sleep(Duration::from_millis(pause_ms));
         let Some(open) = open else {
             self.kept.extend(is_added.then_some(name));
             return Ok(());
         };
-        if is_made(format!("ACL SETUSER {name} <{PASSWORD} >another")) {
-            roster.revoke(Some((name.clone(), PASSWORD.to_owned())));
-            self.tried += Connections::open(roster, &ports, &name).expect_refusals()?;
-        } else {
+        let rules = if is_turned_off { "off".to_owned() } else { format!("<{PASSWORD} >another") };
+        if !is_made(&format!("ACL SETUSER {name} {rules}")) {
             // That change may still come, and would add the user again.
             return Ok(());
         }
-        if (0..3).any(|_| is_made(format!("ACL DELUSER {name}"))) {
-            roster.revoke(Some((name.clone(), "another".to_owned())));
+        roster.revoke(Some((name.clone(), PASSWORD.to_owned())));
+        self.tried += Connections::open(roster, &ports, &name).expect_refusals()?;
+        let ending = format!("{} {name}", if is_killed { "CLIENT KILL USER" } else { "ACL DELUSER" });
+        if (0..3).any(|_| is_made(&ending)) {
             self.tried += open.expect_refusals()?;
-            self.deleted.push(name);
+            if !is_killed {
+                roster.revoke(Some((name.clone(), "another".to_owned())));
+                self.deleted.push(name);
+            }
         }
         Ok(())
     }

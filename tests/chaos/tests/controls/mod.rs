@@ -125,6 +125,22 @@ fn user_that_is_served_after_its_deletion_is_found() {
 }
 
 #[test]
+fn user_that_is_served_after_it_is_turned_off_is_found_unless_it_is_killed() {
+    let _serial = serial(seconds(60));
+    let (server, roster) = plain();
+    let verdict = |ending: &str| {
+        let mut admin = server.connect();
+        assert!(admin.run("ACL SETUSER app on >secret ~* +@all").is_ok());
+        let open = Connections::open(&roster, &[server.port()], "app");
+        assert!(admin.run("ACL SETUSER app off").is_ok() && !admin.run(ending).is_error(""));
+        open.expect_refusals()
+    };
+    // The warden gives up on a server that is slow.
+    cluster::wait_for("a reply", PATIENCE, || verdict("PING").is_err());
+    verdict("CLIENT KILL USER app").unwrap();
+}
+
+#[test]
 fn changes_with_a_gap_a_duplicate_or_an_uncommitted_entry_are_found() {
     let reply = |next: i64, entries: &[(i64, &str)]| {
         let entry =

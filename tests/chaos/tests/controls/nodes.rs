@@ -39,6 +39,23 @@ fn run(fleet: &Fleet, line: &str) {
 }
 
 #[test]
+fn user_that_outlives_its_line_in_the_files_is_found() {
+    let _serial = serial(seconds(120));
+    let (mut fleet, _directory) = formed(1, &[]);
+    let record = fleet.log(0).join("USERS");
+    cluster::wait_for("the record", PATIENCE, || record.exists());
+    fleet.nodes[0].server.kill();
+    fleet.start_if_free(0).unwrap();
+    fleet.nodes[0].server.wait_ready();
+    let users = Users { deleted: fleet.take_dropped_users(), ..Users::default() };
+    users.judge(&fleet, PATIENCE).unwrap();
+    let deletion = "is deleted in the cluster";
+    cluster::wait_for(deletion, PATIENCE, || fleet.nodes[0].server.log_text().contains(deletion));
+    run(&fleet, &format!("ACL SETUSER {} on", users.deleted[0]));
+    assert_found(users.judge(&fleet, BRIEFLY), "node 0 has it");
+}
+
+#[test]
 fn users_and_settings_that_contradict_the_answered_changes_are_found() {
     let _serial = serial(seconds(120));
     let (fleet, _directory) = formed(1, &[]);
