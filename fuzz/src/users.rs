@@ -6,7 +6,9 @@ use crate::input::{Input, conversation, conversation_seed, words};
 use crate::memory::within;
 use redisraft_config::saved_files::{GRANTED, cleaned, own_rules};
 use redisraft_frontend::keyspace::Commands;
+use redisraft_frontend::shared_config::file_users::{FileUsers, Reading};
 use redisraft_frontend::shared_config::gossip::{Served, serve};
+use redisraft_frontend::shared_config::kills::Kill;
 use redisraft_frontend::shared_config::{AclScan, edit, is_shared, mistakes, users_of_file};
 use redisraft_frontend::slots::Map;
 use redisraft_model::records::notifications::Item;
@@ -25,6 +27,7 @@ pub fn check(data: &[u8]) {
             let bytes = input.rest();
             change(bytes);
             tap(bytes);
+            FileUsers::start(Reading::default(), Some(bytes), &group());
         }
         1 => commands(input.rest()),
         2 => user_rules(&words(input.rest())),
@@ -111,6 +114,8 @@ fn commands(bytes: &[u8]) {
     for (sender, words) in conversation(bytes) {
         if sender == b'g' {
             call_of_group(&mut state, &map, &words);
+        } else if let Some(kill) = Kill::parse(&words) {
+            make(&mut state, &Edit::killing(kill.user));
         } else if is_shared(&words, state.is_on()) && !words[1].eq_ignore_ascii_case(b"load") {
             let Ok(edit) = edit(&words, sender % 2 == 0, |name| !state.users.contains_key(name)) else {
                 continue;

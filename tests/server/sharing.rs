@@ -7,6 +7,8 @@ mod logins;
 pub mod roles;
 mod settings;
 
+pub use logins::assert_ends;
+
 use cluster::damage::raftlog_tool;
 use cluster::{CALM, PATIENCE};
 use cluster::{

@@ -61,8 +61,9 @@ fn killed_user_gets_nothing_done_at_a_follower_that_lags() {
     let mut schemer = log_in(cluster.server_at(2), "app leaked").unwrap();
     [&mut thief, &mut schemer].into_iter().for_each(|connection| ok(connection, "SET k old"));
 
-    // Node 2 hears nothing from the leader, and can still forward to it.
-    let own_timeouts = "raft.election-timeout=3000";
+    // Node 2 hears nothing from the leader, misses no heartbeat, and can still forward to it.
+    ok(&mut cluster.connect(2), "CONFIG SET raft.election-timeout 60000 raft.request-timeout 20000");
+    let own_timeouts = "raft.election-timeout=6000 raft.request-timeout=100";
     assert!(admin.call(&["CONFIG", "SET", "raft.override-config", own_timeouts]).unwrap().is_ok());
     cluster.proxy().set(cluster.id(0), cluster.id(2), Fault::Cut);
     ok(&mut admin, "ACL SETUSER app resetpass >fresh");

@@ -67,6 +67,7 @@ fn users_hold_in_groups_that_join_were_down_or_are_restored_and_none_comes_back(
     for line in ["ACL DELUSER ann bob", "ACL SETUSER bob on >new +@all", "ACL SETUSER peer >second"] {
         is_pending(a.server_at(0), line, "group b: cannot connect");
     }
+    assert!(a.connect(0).run("CLIENT KILL USER bob").text().contains("may be open in others"));
     a.kill(0);
     b.restart(0);
     b.server_at(0).wait_leading();

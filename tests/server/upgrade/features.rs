@@ -207,3 +207,21 @@ fn a_worker_gets_its_job_from_the_receipt_of_a_dead_leader_of_the_other_version(
         assert_eq!(cluster.number(1, "raft_proxy_recovered_reqs"), 1);
     }
 }
+
+#[test]
+fn shared_user_is_forwarded_and_killed_between_the_versions() {
+    let _serial = serial(seconds(180));
+    let mut cluster = Cluster::start_with(&former(2, &["share-config=yes", "follower-proxy=yes"]));
+    order(&cluster, 0, "ACL SETUSER app on >secret ~* +@all");
+    upgrade(&mut cluster, 1, false);
+    cluster.wait_converged();
+    for leader in [0, 1] {
+        cluster.transfer(leader);
+        let mut client =
+            crate::sharing::log_in(cluster.server_at(1 - leader), "app secret").expect("a login");
+        wait_for("a forwarded write", PATIENCE, || client.run("SET a 1").is_ok());
+        let killed = cluster.connect(1).run("CLIENT KILL USER app");
+        assert_eq!(killed.text().contains("may be open at others"), leader == 0, "{killed}");
+        crate::sharing::assert_ends(client, "the killed user");
+    }
+}

@@ -505,9 +505,7 @@ impl Session {
             (Step::Admission, Reply::Error(text)) if text.starts_with("ERR wrong number") => {
                 return Err(Failure::Broken("the leader is of a release that knows no tickets".into()));
             }
-            (Step::Admission, Reply::Error(text))
-                if !self.omits_born && text.as_bytes().contains(&ForwardedSession::BORN) =>
-            {
+            (Step::Admission, Reply::Error(text)) if !self.omits_born && names_born(&text, &wanted) => {
                 self.omits_born = true
             }
             (_, Reply::Error(text)) => {
@@ -626,4 +624,12 @@ fn parse_answer(step: Step, answer: &[u8]) -> Result<Reply, Failure> {
     let (reply, _) = parse_reply(answer)?
         .ok_or_else(|| Failure::Broken(format!("an incomplete answer in step {step:?}")))?;
     Ok(reply)
+}
+
+/// Whether the error quotes the user together with its `born`. An error has a blank for each control character.
+fn names_born(error: &str, forwarded_session: &ForwardedSession) -> bool {
+    let quoted = |(user, born): (&[u8], u64)| format!("'{} {born}'", String::from_utf8_lossy(user));
+    let shown = |text: &str| text.replace(char::is_control, " ");
+    let named = forwarded_session.acl_user().zip(forwarded_session.split_born().1);
+    named.is_some_and(|it| shown(error).contains(&shown(&quoted(it))))
 }

@@ -1,3 +1,5 @@
+//! Restarts of one node with edited files, beside the changes of its cluster.
+
 use super::reading::FileUser;
 use super::*;
 use redisraft_model::shared_config::EditId;
