@@ -325,6 +325,36 @@ fn fields_that_expire_are_told_apart_at_the_leader_that_set_their_time_and_at_th
     assert!(changes_since(&mut watcher, "h", first).contains("written h HDEL h d"));
 }
 
+#[test]
+fn a_watcher_with_the_worst_pattern_ends_on_time_and_others_get_the_changes_of_a_long_entry() {
+    let _serial = serial(seconds(180));
+    let (cluster, gateway) = with_gateway(2);
+    let (mut writer, mut watcher) = (cluster.connect(0), gateway.connect());
+    let first = end(&mut writer);
+    let keys = String::from_iter((0..20_000).map(|key| format!(" tenant:17:session:{key:020} v")));
+    write(&mut writer, &format!("MSET{keys} config:level 1"));
+    // The match would take 400 million steps.
+    let reply = watcher.run(&format!("RAFT.WATCH *[{}] {first} BLOCK 1", "A".repeat(509)));
+    let (next, entries) = parts(&reply);
+    assert!(next < end(&mut writer) && entries == [""], "{reply}");
+    for mut watcher in [watcher, cluster.connect(1)] {
+        assert_eq!(changes_since(&mut watcher, "config:*", next), "written config:level SET config:level 1");
+    }
+}
+
+#[test]
+fn a_watcher_that_waits_is_told_a_later_index_and_does_not_hold_an_erasure_up() {
+    let _serial = serial(seconds(180));
+    let cluster = Cluster::start_with(&options(1));
+    let [mut admin, mut watcher] = [(); 2].map(|()| cluster.connect(0));
+    block_at_the_end(&mut watcher, "job:*");
+    wait_watchers(&cluster, 0, 1);
+    write(&mut admin, "SET customer personal;DEL customer;RAFT.DEBUG COMPACT ERASE;SET job:1 new");
+    let (next, entries) = parts(&watcher.receive().unwrap());
+    assert_eq!(entries, [""; 0]);
+    assert_eq!(changes_since(&mut watcher, "job:*", next), "written job:1 SET job:1 new");
+}
+
 /// Uses the recipes, with the ports of a gateway and of a member as arguments. Only the test lets a lease end.
 const USER_OF_RECIPES: &str = r#"
 import concurrent.futures

@@ -2,7 +2,9 @@
 //! rules.
 
 use bytes::Bytes;
-use redisraft_model::bridge::changes::{Change, ChangeKind, ChangesOutcome, Question, ShownCommand, Wanted};
+use redisraft_model::bridge::changes::{
+    Change, ChangeKind, ChangesOutcome, Question, Selection, ShownCommand, Wanted,
+};
 use redisraft_model::records::implicit_deletions::without_causes;
 use redisraft_model::replies::errors::{NO_CLUSTER, NO_LEADER};
 use redisraft_resp::{CommandWalk, Limits, write_array_header, write_bulk, write_bulk_header};
@@ -59,6 +61,11 @@ pub fn reply(outcome: &ChangesOutcome, mut send: impl FnMut(&[u8])) -> Result<()
             send_entries(*next, entries, send);
             return Ok(());
         }
+        // A reply without entries would tell the watcher that it has all changes. It gets an entry without changes.
+        ChangesOutcome::Watched { next, entries, is_current: false } if entries.is_empty() => {
+            send_entries(*next, &[(next - 1, Bytes::new())], send);
+            return Ok(());
+        }
         ChangesOutcome::Watched { next, entries, .. } => {
             send_changes(*next, entries, send);
             return Ok(());
@@ -101,24 +108,26 @@ fn send_entries(next: u64, entries: &[(u64, Bytes)], mut send: impl FnMut(&[u8])
     send(&out);
 }
 
-fn send_changes(next: u64, entries: &[(u64, Vec<Change>)], mut send: impl FnMut(&[u8])) {
+fn send_changes(next: u64, entries: &[(u64, Selection)], mut send: impl FnMut(&[u8])) {
     let mut out = Vec::new();
     begin(&mut out, next, entries.len());
-    for (index, changes) in entries {
-        begin(&mut out, *index, changes.len());
-        for Change { kind, key, command, .. } in changes {
+    for (index, selection) in entries {
+        begin(&mut out, *index, selection.positions.len());
+        let bytes = |span: &_| selection.changes.bytes(*span);
+        for Change { kind, key, command, .. } in selection.iter() {
+            let key = bytes(key);
             write_array_header(&mut out, 3);
             write_bulk(&mut out, name_of(*kind).as_bytes());
             write_bulk(&mut out, key);
             match command {
                 ShownCommand::None => write_array_header(&mut out, 0),
-                ShownCommand::Effect(effect) => append(&mut out, &without_causes(effect), &mut send),
+                ShownCommand::Effect(effect) => append(&mut out, &without_causes(bytes(effect)), &mut send),
                 ShownCommand::Set(value) => {
                     write_array_header(&mut out, 3);
                     write_bulk(&mut out, b"SET");
                     write_bulk(&mut out, key);
-                    write_bulk_header(&mut out, value.len());
-                    append(&mut out, value, &mut send);
+                    write_bulk_header(&mut out, bytes(value).len());
+                    append(&mut out, bytes(value), &mut send);
                     out.extend_from_slice(b"\r\n");
                 }
             }
@@ -200,6 +209,16 @@ mod tests {
         for line in ["-1", "$", "1,000", "now", "1 2", "1 COUNT", "1 COUNT 0", "1 BLOCK 5s", "1 HISTORY"] {
             let word = line.rsplit(' ').next().unwrap();
             assert!(parsed(line).unwrap_err().contains(&format!("'{word}'")), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_watcher_that_is_not_current_gets_an_entry_without_changes() {
+        for (is_current, expected) in [(true, "*2 :9 *0 "), (false, "*2 :9 *1 *2 :8 *0 ")] {
+            let (outcome, mut sent) =
+                (ChangesOutcome::Watched { next: 9, entries: vec![], is_current }, vec![]);
+            reply(&outcome, |piece| sent.extend_from_slice(piece)).unwrap();
+            assert_eq!(sent, expected.replace(' ', "\r\n").as_bytes());
         }
     }
 

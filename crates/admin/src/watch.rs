@@ -1,5 +1,5 @@
 //! The words of `RAFT.WATCH`, and which changes its user may see. The raft thread applies the pattern
-//! (`node/timeline/key_changes.rs`). Only the server knows the rights, so they are applied here, to each answer.
+//! (`node/timeline/filters.rs`). Only the server knows the rights, so they are applied here, to each answer.
 //!
 //! A user sees the changes of a key only if one of its selectors allows both the command and reading that key. `+@all`
 //! and `+@read` may be older than the command, so a user that has not got it by name must also be allowed to `GET` the
@@ -7,9 +7,8 @@
 
 use crate::changes::read_question;
 use redisraft_frontend::gateways::tap_rights::has_rule;
-use redisraft_model::bridge::changes::{Change, ChangesOutcome, Filter, Question, Wanted};
+use redisraft_model::bridge::changes::{ChangesOutcome, Filter, Question, Wanted};
 use redisraft_resp::Reply;
-use redisraft_text::glob;
 use std::cell::LazyCell;
 use std::ffi::CStr;
 
@@ -23,7 +22,7 @@ const NO_INDEX: &str = "ERR BLOCK needs an index to wait at: RAFT.WATCH with the
 const LOST_RIGHT: &str = "NOPERM this user has no permissions to run the 'raft.watch' command";
 const CANNOT_GET: &str =
     "NOPERM RAFT.WATCH shows values: this user needs the right to GET the keys, or the rule +raft.watch";
-/// The raft thread matches keys against the pattern, in a time that may grow with both lengths.
+/// A node keeps the pattern for a while, and a match takes a time that may grow with its length.
 const MAX_PATTERN_BYTES: usize = 512;
 /// After changes that it may not see, a watcher waits only this much longer. It must learn its new index.
 const PROGRESS_US: u64 = 1_000_000;
@@ -77,8 +76,9 @@ impl Watch {
     }
 
     pub fn question(&self, now_us: u64) -> Question {
-        let (block_us, filter) = (self.blocks_until_us.saturating_sub(now_us), Some(self.filter.clone()));
-        Question { block_us, filter, ..self.question.clone() }
+        // Without any time left, the question would be that of a call without `BLOCK`, which has no deadline.
+        let block_us = self.blocks_until_us.saturating_sub(now_us).max(self.question.block_us.min(1));
+        Question { block_us, filter: Some(self.filter.clone()), ..self.question.clone() }
     }
 
     /// Takes the raft thread's answer to the last question.
@@ -93,28 +93,25 @@ impl Watch {
                 return Next::Asks;
             }
         }
-        let ChangesOutcome::Watched { next, mut entries, is_at_end } = outcome else {
+        let ChangesOutcome::Watched { next, mut entries, is_current } = outcome else {
             return Next::Replies(outcome);
         };
-        entries.iter_mut().for_each(|(_, changes)| changes.retain(|change| self.shows(change, user)));
-        entries.retain(|(_, changes)| !changes.is_empty());
+        entries.iter_mut().for_each(|(_, selection)| selection.retain(|key| self.may_watch(key, user)));
+        entries.retain(|(_, selection)| !selection.positions.is_empty());
         let is_named = LazyCell::new(|| user.description().is_some_and(|it| has_rule(&it, "+raft.watch")));
-        let mut shown =
-            entries.iter().flat_map(|(_, changes)| changes).filter(|change| change.kind.has_key());
-        if !shown.all(|change| user.allows(self.filter.database, &[b"GET", &change.key]) || *is_named) {
+        let mut shown = entries
+            .iter()
+            .flat_map(|(_, it)| it.iter().filter(|c| c.kind.has_key()).map(|c| it.changes.bytes(c.key)));
+        if !shown.all(|key| user.allows(self.filter.database, &[b"GET", key]) || *is_named) {
             return Next::Refuses(CANNOT_GET);
         }
-        if !entries.is_empty() || is_at_end && now_us >= self.blocks_until_us {
-            return Next::Replies(ChangesOutcome::Watched { next, entries, is_at_end });
+        let may_end = is_current || self.question.block_us > 0;
+        if !entries.is_empty() || may_end && now_us >= self.blocks_until_us {
+            return Next::Replies(ChangesOutcome::Watched { next, entries, is_current });
         }
         self.question.wanted = Wanted::From(next);
         self.blocks_until_us = self.blocks_until_us.min(now_us + PROGRESS_US);
         Next::Asks
-    }
-
-    fn shows(&self, change: &Change, user: &impl Rights) -> bool {
-        !change.kind.has_key()
-            || glob::matches(&self.filter.pattern, &change.key) && self.may_watch(&change.key, user)
     }
 
     fn may_watch(&self, key: &[u8], user: &impl Rights) -> bool {
@@ -138,7 +135,8 @@ impl Watch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redisraft_model::bridge::changes::{ChangeKind, ShownCommand};
+    use redisraft_model::bridge::changes::{Change, ChangeKind, Changes, Selection, ShownCommand};
+    use redisraft_text::glob;
 
     /// A user that may run these commands on the keys that match `keys`.
     struct User {
@@ -168,16 +166,19 @@ mod tests {
         Watch::new(&Vec::from_iter(line.split_whitespace().map(str::as_bytes)), 0, user, 0)
     }
 
-    /// Entry 8 with changes of these keys, of which `!` stands for a flush.
-    fn watched(keys: &str, is_at_end: bool) -> ChangesOutcome {
-        let change = |key: &str| Change {
-            kind: if key == "!" { ChangeKind::Flushed } else { ChangeKind::Deleted },
+    /// Entry 8, which deletes `a1`, `a2` and `b1` and then flushes, with the changes at these positions.
+    fn watched(positions: &[u32], is_current: bool) -> ChangesOutcome {
+        let mut changes = Changes { effects: "a1 a2 b1 ".into(), all: Vec::new() };
+        let change = |key: &[u8]| Change {
+            kind: if key.is_empty() { ChangeKind::Flushed } else { ChangeKind::Deleted },
             database: Some(0),
-            key: key.replace('!', "").into(),
+            key: changes.span_of(key),
             command: ShownCommand::None,
         };
-        let entries = Vec::from_iter((!keys.is_empty()).then(|| (8, keys.split(' ').map(change).collect())));
-        ChangesOutcome::Watched { next: 9, entries, is_at_end }
+        changes.all = changes.effects.split(|byte| *byte == b' ').map(change).collect();
+        let selection = Selection { changes: changes.into(), positions: positions.to_vec().into() };
+        let entries = Vec::from_iter((!positions.is_empty()).then_some((8, selection)));
+        ChangesOutcome::Watched { next: 9, entries, is_current }
     }
 
     #[test]
@@ -194,20 +195,28 @@ mod tests {
     }
 
     #[test]
-    fn a_user_sees_the_matching_keys_that_it_may_read_and_each_flush() {
-        let next = watch("*1 1", &READER).unwrap().receive(watched("a1 a2 b1 !", true), &READER, 0);
-        assert_eq!(next, Next::Replies(watched("a1 !", true)));
+    fn a_user_sees_the_keys_that_it_may_read_and_each_flush() {
+        let next = watch("*1 1", &READER).unwrap().receive(watched(&[0, 2, 3], true), &READER, 0);
+        assert_eq!(next, Next::Replies(watched(&[0, 3], true)));
     }
 
     #[test]
-    fn hidden_changes_end_a_call_only_at_the_end_of_the_log_and_of_its_time() {
+    fn hidden_changes_end_a_blocking_call_only_at_the_end_of_its_time() {
         let mut blocked = watch("* 1 BLOCK 0", &READER).unwrap();
-        assert_eq!(blocked.receive(watched("b", true), &READER, 5), Next::Asks);
+        assert_eq!(blocked.receive(watched(&[2], true), &READER, 5), Next::Asks);
         let question = blocked.question(5);
         assert_eq!((question.wanted, question.block_us), (Wanted::From(9), PROGRESS_US));
-        assert_eq!(blocked.receive(watched("b", false), &READER, 2 * PROGRESS_US), Next::Asks);
-        let next = blocked.receive(watched("b", true), &READER, 2 * PROGRESS_US);
-        assert_eq!(next, Next::Replies(watched("", true)));
+        assert_eq!(blocked.question(2 * PROGRESS_US).block_us, 1);
+        let next = blocked.receive(watched(&[2], false), &READER, 2 * PROGRESS_US);
+        assert_eq!(next, Next::Replies(watched(&[], false)));
+    }
+
+    #[test]
+    fn hidden_changes_end_another_call_only_when_it_is_current() {
+        let mut call = watch("* 1", &READER).unwrap();
+        assert_eq!(call.receive(watched(&[2], false), &READER, 5), Next::Asks);
+        assert_eq!(call.question(5).block_us, 0);
+        assert_eq!(call.receive(watched(&[2], true), &READER, 5), Next::Replies(watched(&[], true)));
     }
 
     #[test]
@@ -215,7 +224,7 @@ mod tests {
         assert_eq!(watch("ab* 1", &READER).unwrap().filter.readable, None);
         let (mut wide, promoted) = (watch("* 1", &READER).unwrap(), User { keys: "*", ..READER });
         assert_eq!(wide.filter.readable, Some(vec![b"a*".into(), b"s~*".into()]));
-        assert_eq!(wide.receive(watched("a", true), &promoted, 0), Next::Asks);
+        assert_eq!(wide.receive(watched(&[0], true), &promoted, 0), Next::Asks);
         let question = wide.question(0);
         assert_eq!((question.wanted, question.filter.unwrap().readable), (Wanted::From(1), None));
     }
@@ -224,11 +233,11 @@ mod tests {
     fn a_category_alone_shows_no_values_to_a_user_that_cannot_read_them() {
         for (commands, rules, expected) in [
             ("RAFT.WATCH", "+@all -get", Next::Refuses(CANNOT_GET)),
-            ("RAFT.WATCH", "-@all +raft.watch", Next::Replies(watched("a", true))),
+            ("RAFT.WATCH", "-@all +raft.watch", Next::Replies(watched(&[0], true))),
             ("GET", "-@all +get", Next::Refuses(LOST_RIGHT)),
         ] {
             let user = User { commands, rules, ..READER };
-            assert_eq!(watch("a* 1", &user).unwrap().receive(watched("a", true), &user, 0), expected);
+            assert_eq!(watch("a* 1", &user).unwrap().receive(watched(&[0], true), &user, 0), expected);
         }
     }
 }

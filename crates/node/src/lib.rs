@@ -98,7 +98,7 @@ pub use fatal::Fatal;
 pub use repair::versions;
 use report::Reports;
 pub use stored_entries::StoredEntries;
-pub use world::{Damage, World};
+pub use world::{AsideJob, Damage, World};
 
 use redisraft_model::settings::Settings;
 use std::sync::Arc;

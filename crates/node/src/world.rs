@@ -14,6 +14,9 @@ use redisraft_net::{Caller, Incarnation, OLDEST_VERSION, PROTOCOL_VERSION};
 use redisraft_storage::log::{CorruptEntry, Entry, Erasure, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 
+/// See [`World::run_aside`].
+pub type AsideJob = Box<dyn FnOnce(&Bridge) + Send>;
+
 /// The clock, network, disk and local server of a node.
 pub trait World {
     /// Monotonic microseconds.
@@ -122,6 +125,11 @@ pub trait World {
     /// How many submitted bytes may wait for the disk before a leader stops reading its server's stream.
     fn max_unwritten_bytes(&self) -> u64 {
         MAX_UNWRITTEN_BYTES
+    }
+
+    /// Runs a job that would take too long for a turn on another thread. Jobs run in order, and a turn follows each.
+    fn run_aside(&self, job: AsideJob) {
+        job(self.bridge());
     }
 
     /// Keeps a note for the next start, durably. Notes are rare, so this may wait for the disk.

@@ -3,5 +3,6 @@
 pub mod access;
 pub mod corrections;
 pub mod keys;
+pub mod sieve;
 pub mod stream_options;
 pub mod touched;

@@ -4,6 +4,7 @@
 //! collects the events of the sockets, the disk and the main thread, passes them to the [`Node`], and flushes the
 //! output.
 
+mod aside;
 mod busy_poll;
 mod first_contact;
 mod invitation;
@@ -224,6 +225,7 @@ impl Runtime {
             self.replicas.pump(self.node.as_mut(), &mut self.world)?;
             let reads_wait = self.node.as_ref().is_some_and(Node::reads_wait_for_peers);
             look_again = self.world.bridge.set_reads_wait(reads_wait) || replies == Replies::Unsent;
+            look_again |= self.replicas.is_behind();
         }
         Ok(())
     }

@@ -10,6 +10,8 @@ use std::sync::mpsc::Sender;
 
 /// How long a new replica waits for a leader, or for this node to reach its offset.
 const TIMEOUT_US: u64 = 5_000_000;
+/// No further replica is given entries in a turn that has read so many bytes (E4).
+const TURN_BYTES: usize = 2 << 20;
 
 struct Waiting {
     request: ReplicaRequest,
@@ -28,6 +30,8 @@ pub struct Replicas {
     sent: BTreeMap<u64, Index>,
     /// The replication id that each external replica has been told.
     streams: BTreeMap<u64, String>,
+    /// The replica that reads first in the next turn, if the last turn had no work left for it.
+    left_out: Option<u64>,
 }
 
 impl Replicas {
@@ -48,13 +52,20 @@ impl Replicas {
         self.streams.remove(&replica);
     }
 
+    /// Whether the next turn is due at once.
+    pub fn is_behind(&self) -> bool {
+        self.left_out.is_some()
+    }
+
     /// Without a node all requests are dropped, which ends their replicas.
     pub fn pump(&mut self, node: Option<&mut Node>, world: &mut impl World) -> Result<(), Fatal> {
         let Some(node) = node else {
             *self = Replicas::default();
             return Ok(());
         };
-        for (replica, mut waiting) in std::mem::take(&mut self.waiting) {
+        let (mut earlier, mut read_bytes) = (std::mem::take(&mut self.waiting), 0);
+        let later = earlier.split_off(&self.left_out.take().unwrap_or(0));
+        for (replica, mut waiting) in later.into_iter().chain(earlier) {
             let reply = match waiting.request {
                 ReplicaRequest::Start(_) | ReplicaRequest::Hold => start(&mut waiting, node, world)?,
                 ReplicaRequest::Position => {
@@ -62,9 +73,16 @@ impl Replicas {
                 }
                 // The stream began under a node that has been removed since.
                 ReplicaRequest::Chunk(_) if !self.sent.contains_key(&replica) => continue,
+                ReplicaRequest::Chunk(_) if read_bytes >= TURN_BYTES => {
+                    self.left_out.get_or_insert(replica);
+                    None
+                }
                 ReplicaRequest::Chunk(from) => {
                     self.sent.insert(replica, from - 1);
                     let mut chunk = node.chunk_for_replica(world, from)?;
+                    if let Chunk::Entries(payloads) = &chunk {
+                        read_bytes += payloads.iter().map(bytes::Bytes::len).sum::<usize>();
+                    }
                     if let Some(replid) = self.streams.get(&replica).filter(|_| begins_stream(&chunk)) {
                         let position = node.stream_position(world, node.raft().commit())?;
                         if position.is_some_and(|(current, _)| current != *replid) {

@@ -197,6 +197,9 @@ impl Runtime {
         let past_loads = store.past_loads().clone();
         let worker = Worker::start(store, self.world.links.waker());
         self.world.snapshots = Some(worker.map_err(|error| Fatal::Start(error.to_string()))?);
+        let waker = self.world.links.waker();
+        let aside = super::aside::start(self.world.bridge.clone(), move || _ = waker.wake());
+        self.world.aside = Some(aside.map_err(|error| Fatal::Start(error.to_string()))?);
         self.world.configure(&self.setup.settings);
         let Identity { cluster_id, node_id, secret } = identity;
         let identity = PeerIdentity { cluster_id, node_id, secret, other_secret: secrets.other() };

@@ -6,7 +6,7 @@ use crate::frames::Encoded;
 use crate::limits::{ENTRY_TARGET_BYTES, EXACT_ENTRIES};
 use crate::report::{LogReport, PeerReport};
 use crate::rotation::Keyring;
-use crate::{Damage, World};
+use crate::{AsideJob, Damage, World};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
@@ -24,6 +24,7 @@ use redisraft_storage::snapshot::Job;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::mpsc::Sender;
 use std::time::{Duration, UNIX_EPOCH};
 
 pub(super) struct RealWorld {
@@ -33,6 +34,7 @@ pub(super) struct RealWorld {
     /// The secrets that the log is writing.
     pub storing: Option<Secrets>,
     pub snapshots: Option<Worker>,
+    pub aside: Option<Sender<AsideJob>>,
     /// Replaces the log with an empty one that starts after the given entry.
     replace: start::Replace,
     disk: Arc<LogDisk>,
@@ -57,6 +59,7 @@ impl RealWorld {
             log: None,
             storing: None,
             snapshots: None,
+            aside: None,
             replace,
             disk: setup.disk.clone(),
             log_directory: setup.log_directory.clone(),
@@ -223,6 +226,10 @@ impl World for RealWorld {
 
     fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
         self.log().read_soon(index)
+    }
+
+    fn run_aside(&self, job: AsideJob) {
+        self.aside.as_ref().expect("a node has that thread").send(job).expect("a panic ends the process");
     }
 
     fn read_unless_long(&self, index: u64) -> Result<Option<Entry>, LogError> {

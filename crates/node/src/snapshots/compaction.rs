@@ -103,6 +103,7 @@ impl Node {
         let settled = self.committed.min(self.raft.durable());
         // Where timestamps are needed, even an idle leader logs a later one soon.
         let timestamp = if self.needs_timestamps() { self.timestamp_up_to(world, settled)? } else { None };
+        self.readers.make_way(through, world.now_us());
         let needed = self.needed_by_peers(world.now_us()).min(self.server.purge_limit()).min(settled);
         match through <= needed && timestamp.is_none_or(|(index, _)| through < index) {
             true => self.purge(world, through),

@@ -30,6 +30,7 @@ mod pairing;
 mod progress;
 mod reading;
 mod reading_changes;
+mod reading_in_turns;
 mod released;
 mod replacing;
 mod rolling_back;

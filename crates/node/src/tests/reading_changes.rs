@@ -107,10 +107,10 @@ fn a_watcher_is_not_woken_by_other_keys_and_the_log_is_kept_for_it_for_a_while()
     assert_eq!(follower.outcomes(), []);
     follower.append(2, 2, (4, 2), &[effects(5, 2, "SET w 1"), effects(6, 2, "SET other 2")], 6);
     let outcomes = follower.outcomes();
-    let [ChangesOutcome::Watched { next: 7, entries, is_at_end: true }] = &outcomes[..] else {
+    let [ChangesOutcome::Watched { next: 7, entries, is_current: true }] = &outcomes[..] else {
         panic!("{outcomes:?}")
     };
-    assert_eq!(Vec::from_iter(entries.iter().map(|(index, it)| (*index, it.len()))), [(5, 1)]);
+    assert_eq!(Vec::from_iter(entries.iter().map(|(index, it)| (*index, it.positions.len()))), [(5, 1)]);
     let now_us = follower.world.now_us;
     assert_eq!(follower.node.needed_by_peers(now_us + 299_000_000), 3);
     assert_eq!(follower.node.needed_by_peers(now_us + 300_000_000), u64::MAX);
@@ -124,4 +124,25 @@ fn a_watcher_that_has_passed_much_of_the_log_is_told_its_new_index() {
     follower.world.now_us += 1_000_000;
     follower.append(2, 2, (4, 2), &[], 4);
     assert_eq!(follower.outcomes(), [ChangesOutcome::Entries { next: 5, entries: vec![] }]);
+}
+
+#[test]
+fn an_erasure_ends_the_calls_that_wait_behind_its_entries_and_waits_briefly_for_other_watchers() {
+    let mut follower = watched_follower();
+    follower.ask_changes(8, 4, u64::MAX);
+    follower.name_read_index(3);
+    follower.append(2, 2, (3, 2), &[Entry::new(4, 2, Kind::NoOp, Bytes::new())], 4);
+    let now_us = follower.world.now_us;
+    assert_eq!((follower.outcomes(), follower.node.needed_by_peers(now_us)), (vec![], 3));
+    follower.node.readers.make_way(4, now_us);
+    follower.turn();
+    assert_eq!(follower.outcomes(), [(); 2].map(|()| ChangesOutcome::Entries { next: 5, entries: vec![] }));
+    assert_eq!(follower.node.needed_by_peers(now_us), 4);
+
+    follower.node.readers.forget(8);
+    follower.node.readers.make_way(5, now_us);
+    assert_eq!(
+        [4, 5].map(|seconds| follower.node.needed_by_peers(now_us + seconds * 1_000_000)),
+        [4, u64::MAX]
+    );
 }

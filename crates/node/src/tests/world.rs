@@ -4,7 +4,7 @@ use crate::frames::{Encoded, kinds};
 use crate::report::{LogReport, PeerReport};
 use crate::rotation::Keyring;
 use crate::rotation::tests::Disk;
-use crate::{Damage, World};
+use crate::{AsideJob, Damage, World};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
@@ -47,6 +47,10 @@ pub struct PaperWorld {
     pub in_memory: bool,
     /// Whether only a caller that waits for the disk gets an entry.
     pub reads_slowly: bool,
+    /// The payload bytes of all entries that were read.
+    pub read_bytes: Cell<usize>,
+    /// The jobs for another thread, if the test runs them. Otherwise each runs at once.
+    pub aside: RefCell<Option<Vec<AsideJob>>>,
     /// Links that are down.
     pub unconnected: BTreeSet<NodeId>,
     /// Peers at whose address a process without a cluster answers.
@@ -102,6 +106,8 @@ impl PaperWorld {
             lists: Cell::new(0),
             in_memory: false,
             reads_slowly: false,
+            read_bytes: Cell::new(0),
+            aside: RefCell::default(),
             unconnected: BTreeSet::new(),
             vacant: BTreeSet::new(),
             keyring: Disk::new(0),
@@ -284,7 +290,16 @@ impl World for PaperWorld {
     }
 
     fn read_soon(&self, index: u64) -> Result<Option<Entry>, LogError> {
-        (!self.reads_slowly).then(|| self.read(index)).transpose()
+        let entry = (!self.reads_slowly).then(|| self.read(index)).transpose()?;
+        self.read_bytes.update(|bytes| bytes + entry.as_ref().map_or(0, |entry| entry.payload.len()));
+        Ok(entry)
+    }
+
+    fn run_aside(&self, job: AsideJob) {
+        match &mut *self.aside.borrow_mut() {
+            Some(jobs) => jobs.push(job),
+            None => job(&self.bridge),
+        }
     }
 
     fn corrupt_entries(&self) -> Vec<CorruptEntry> {

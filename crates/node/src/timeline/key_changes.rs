@@ -7,60 +7,15 @@
 
 use crate::replication::moves;
 use bytes::Bytes;
-use redisraft_consensus::Index;
-use redisraft_model::bridge::changes::{Change, ChangeKind, Filter, ShownCommand};
+use redisraft_model::bridge::changes::{Change, ChangeKind, Changes, ShownCommand, Span};
 use redisraft_model::bridge::group_messages::GAP_CHANNEL as MAP_OF_SLOTS;
 use redisraft_model::effects::access::{self, Access, Name};
 use redisraft_model::records::implicit_deletions::{Cause, ImplicitDeletion};
 use redisraft_resp::Effect;
-use redisraft_text::glob;
-use std::collections::BTreeMap;
 
-/// A longer key passes every filter, and is left to the main thread. Matching it could delay heartbeats.
-const MAX_MATCHED_BYTES: usize = 4096;
-
-/// The changes of the entries that were read in one turn. Watchers that keep up ask for the same entries.
-#[derive(Default)]
-pub(super) struct Searched(BTreeMap<Index, Vec<Change>>);
-
-impl Searched {
-    /// The changes of entry `index` that pass the filter, and the number of bytes that were searched or are passed on.
-    pub fn changes(
-        &mut self,
-        index: Index,
-        effects: impl FnOnce() -> Bytes,
-        filter: &Filter,
-    ) -> (Vec<Change>, usize) {
-        let (mut passed, mut searched_bytes, mut own_bytes) = (Vec::new(), 0, 0);
-        let all = self.0.entry(index).or_insert_with(|| {
-            let effects = effects();
-            searched_bytes = effects.len();
-            search(&effects)
-        });
-        for change in all {
-            own_bytes += change.key.len() + 1;
-            if passes(filter, change) {
-                if let ShownCommand::Effect(bytes) | ShownCommand::Set(bytes) = &change.command {
-                    own_bytes += bytes.len();
-                }
-                passed.push(change.clone());
-            }
-        }
-        (passed, searched_bytes.max(own_bytes))
-    }
-}
-
-fn passes(filter: &Filter, change: &Change) -> bool {
-    let matches = |pattern: &Vec<u8>| glob::matches(pattern, &change.key);
-    change.database.is_none_or(|database| database == filter.database)
-        && (!change.kind.has_key()
-            || change.key.len() > MAX_MATCHED_BYTES
-            || matches(&filter.pattern) && filter.readable.as_ref().is_none_or(|all| all.iter().any(matches)))
-}
-
-fn search(effects: &Bytes) -> Vec<Change> {
+pub(super) fn search(effects: &Bytes) -> Changes {
     let (mut walk, mut is_move) = (redisraft_resp::effects(effects), false);
-    let mut found = Found { effects, changes: Vec::new() };
+    let mut found = Found(Changes { effects: effects.clone(), all: Vec::new() });
     while let Some(effect) = walk.step() {
         let is_mark = effect.database == u64::from(moves::DATABASE) && effect.len() == 2 && effect.is("DEL");
         match effect.argument(1) {
@@ -72,15 +27,12 @@ fn search(effects: &Bytes) -> Vec<Change> {
     if !walk.rest().is_empty() {
         found.add_for_all(ChangeKind::Unknown, None);
     }
-    found.changes
+    found.0
 }
 
-struct Found<'e> {
-    effects: &'e Bytes,
-    changes: Vec<Change>,
-}
+struct Found(Changes);
 
-impl Found<'_> {
+impl Found {
     fn add_effect(&mut self, effect: &Effect) {
         let Some(mut names) = access::written(effect) else { return self.add_unnamed(effect) };
         let is = |commands: &[&str]| commands.iter().any(|name| effect.is(name));
@@ -94,11 +46,11 @@ impl Found<'_> {
             names.into_iter().for_each(|name| self.add(kind, name, ShownCommand::None));
         } else if is(&["MSET", "MSETNX"]) {
             for (name, value) in names.into_iter().zip(effect.arguments().skip(2).step_by(2)) {
-                self.add(ChangeKind::Written, name, ShownCommand::Set(self.effects.slice_ref(value)));
+                self.add(ChangeKind::Written, name, ShownCommand::Set(self.0.span_of(value)));
             }
         } else if names.len() == 1 && names_no_other_key(effect) {
             let kind = if cause.is_some() { ChangeKind::FieldsExpired } else { ChangeKind::Written };
-            self.add(kind, names[0], ShownCommand::Effect(self.effects.slice_ref(effect.bytes)));
+            self.add(kind, names[0], ShownCommand::Effect(self.0.span_of(effect.bytes)));
         } else {
             names.dedup();
             if names.len() == 2 && is(&["RENAME", "RENAMENX", "MOVE"]) {
@@ -125,15 +77,15 @@ impl Found<'_> {
             // Keys may have come from another group, or have left for one.
             self.add_for_all(ChangeKind::Unknown, Some(0));
         } else if !key.starts_with(moves::OWN_PREFIX) {
-            let key = self.effects.slice_ref(key);
-            self.changes.push(Change { kind, database: Some(database), key, command });
+            let key = self.0.span_of(key);
+            self.0.all.push(Change { kind, database: Some(database), key, command });
         }
     }
 
     fn add_for_all(&mut self, kind: ChangeKind, database: Option<u32>) {
-        let change = Change { kind, database, key: Bytes::new(), command: ShownCommand::None };
-        if self.changes.last() != Some(&change) {
-            self.changes.push(change);
+        let change = Change { kind, database, key: Span::default(), command: ShownCommand::None };
+        if self.0.all.last() != Some(&change) {
+            self.0.all.push(change);
         }
     }
 }
@@ -155,26 +107,29 @@ mod tests {
     use super::*;
     use redisraft_model::records::timestamp::sample::entry;
 
-    fn shown(effects: &str, filter: &Filter) -> String {
+    /// The changes in database 0, without those of keys that begin with `b`.
+    fn shown(effects: &str) -> String {
+        let changes = search(&entry(effects).into());
         let describe = |change: &Change| {
-            let command = match &change.command {
+            let command = match change.command {
                 ShownCommand::None => String::new(),
                 ShownCommand::Effect(effect) => {
-                    redisraft_resp::effects(effect).step().unwrap().name().escape_ascii().to_string()
+                    let mut walk = redisraft_resp::effects(changes.bytes(effect));
+                    walk.step().unwrap().name().escape_ascii().to_string()
                 }
-                ShownCommand::Set(value) => format!("={}", value.escape_ascii()),
+                ShownCommand::Set(value) => format!("={}", changes.bytes(value).escape_ascii()),
             };
-            format!("{:?} {} {command}", change.kind, change.key.escape_ascii()).trim().to_owned()
+            format!("{:?} {} {command}", change.kind, changes.bytes(change.key).escape_ascii())
+                .trim()
+                .to_owned()
         };
-        let (changes, _) = Searched::default().changes(1, || entry(effects).into(), filter);
-        changes.iter().map(describe).collect::<Vec<_>>().join(", ")
+        let is_shown =
+            |it: &&Change| it.database.unwrap_or(0) == 0 && !changes.bytes(it.key).starts_with(b"b");
+        changes.all.iter().filter(is_shown).map(describe).collect::<Vec<_>>().join(", ")
     }
 
     fn assert_shown(cases: &[(&str, &str)]) {
-        let filter = Filter { database: 0, pattern: b"a*".into(), readable: None };
-        cases
-            .iter()
-            .for_each(|(effects, expected)| assert_eq!(shown(effects, &filter), *expected, "{effects}"));
+        cases.iter().for_each(|(effects, expected)| assert_eq!(shown(effects), *expected, "{effects}"));
     }
 
     #[test]
@@ -213,10 +168,9 @@ mod tests {
     }
 
     #[test]
-    fn moves_own_keys_and_unreadable_keys_are_left_out() {
-        let filter = Filter { database: 0, pattern: b"*".into(), readable: Some(vec![b"[a_]*".into()]) };
+    fn moves_and_own_keys_are_left_out() {
         let mark = |key| format!("SELECT 1;DEL __raft_move_{key}__;SELECT 0");
         let effects = format!("{};DEL a;{};HSET __raft_once__ f v;DEL b a2", mark("begin"), mark("end"));
-        assert_eq!(shown(&effects, &filter), "Deleted a2");
+        assert_eq!(shown(&effects), "Deleted a2");
     }
 }

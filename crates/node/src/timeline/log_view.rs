@@ -1,7 +1,8 @@
 //! The log as the components of this folder see it: the core's indexes and lengths, and reads of entries.
 
-use crate::{Fatal, World};
+use crate::{AsideJob, Fatal, World};
 use redisraft_consensus::{Index, Raft};
+use redisraft_model::bridge::Bridge;
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_storage::log::{Entry, LogError};
 use std::ops::RangeInclusive;
@@ -30,6 +31,15 @@ impl<'a, W: World> LogView<'a, W> {
     /// See [`World::read_soon`].
     pub fn read_soon(&self, index: Index) -> Result<Option<Entry>, LogError> {
         self.world.read_soon(index)
+    }
+
+    pub fn bridge(&self) -> &Bridge {
+        self.world.bridge()
+    }
+
+    /// See [`World::run_aside`].
+    pub fn run_aside(&self, job: AsideJob) {
+        self.world.run_aside(job);
     }
 
     /// The first committed entries of `wanted`, until they have `chunk_bytes`. Each counts as `entry_bytes` longer than its

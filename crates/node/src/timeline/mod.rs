@@ -9,18 +9,23 @@
 //! finds no timestamp starts a new stream. So does the first leader after a recovery (`model/records/origin.rs`), and
 //! one that logs a gap (`replication/failures/`).
 //!
-//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` and `RAFT.WATCH` (`changes.rs`,
-//! `key_changes.rs`), for gateways (`taps.rs`, `writes.rs`), for external replicas (`replicas.rs`) and for forwarded
-//! commands (`receipts.rs`, `watches.rs`). Each of these files decides from a read-only view of the node. This file
-//! builds the views, and carries out the effects.
+//! The log is read for backups (`backups.rs`), for readers of `RAFT.CHANGES` and `RAFT.WATCH` (`changes.rs`, `front.rs`,
+//! `filters.rs`, `key_changes.rs`, `places.rs`), for gateways (`taps.rs`, `writes.rs`), for external replicas
+//! (`replicas.rs`) and for forwarded commands (`receipts.rs`, `watches.rs`). Those that look into an entry do so through
+//! `studies.rs`. Each of these files decides from a read-only view of the node. This file builds the views, and carries
+//! out the effects.
 
 pub(super) mod backups;
 pub(super) mod changes;
+mod filters;
+mod front;
 mod key_changes;
 pub(super) mod log_hold;
 mod log_view;
+mod places;
 pub(super) mod receipts;
 pub mod replicas;
+mod studies;
 pub(super) mod taps;
 pub(super) mod watches;
 mod writes;
@@ -29,7 +34,7 @@ use crate::{Fatal, Node, World};
 use log_view::{LogView, MAX_TIMESTAMP_DISTANCE};
 use redisraft_consensus::{Index, NodeId, Position, Role};
 use redisraft_model::bridge::backups::BackupRequest;
-use redisraft_model::bridge::changes::{Call, ChangesOutcome, Question};
+use redisraft_model::bridge::changes::{Call, Question};
 use redisraft_model::bridge::replicas::{Base, Chunk};
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
 use redisraft_model::records::origin;
@@ -299,11 +304,7 @@ impl Node {
             index_for: &|request| self.server.follower_reads.index_for(request),
             secret,
         };
-        for (call, mut response) in self.taps.turn(&view)? {
-            world.bridge().group_messages.add_gap(&mut response.heard);
-            world.bridge().tell_main(ToMain::Changes(call, ChangesOutcome::TapResponse(response.encode())));
-        }
-        Ok(())
+        self.taps.turn(&view)
     }
 }
 
@@ -316,7 +317,7 @@ impl Node {
         if !logged.is_empty() {
             bridge.tell_logged(logged);
         }
-        for (request_id, answer) in self.watches.turn(&log, self.server.logged_stream(), &bridge.touched)? {
+        for (request_id, answer) in self.watches.turn(&log, self.server.logged_stream())? {
             bridge.answer(request_id, answer);
         }
         Ok(())

@@ -3,14 +3,14 @@
 //! * P12 While receipts are awaited, every committed entry is read in order, or a gap is reported.
 
 use super::log_view::LogView;
+use super::studies::{Parts, Studies, Work};
 use crate::{Fatal, World};
 use redisraft_consensus::Index;
 use redisraft_model::records::receipts::{Logged, Scanner};
-use redisraft_storage::log::Kind;
+use redisraft_storage::log::LogError;
 
-/// The work of one turn. An entry counts as [`ENTRY_BYTES`] longer than its payload.
-pub(super) const TURN_BYTES: usize = 4 << 20;
-pub(super) const ENTRY_BYTES: usize = 256;
+/// The work of one turn.
+pub(super) const TURN_STEPS: usize = 1 << 20;
 
 pub(crate) struct ReceiptReader {
     scanner: Scanner,
@@ -18,15 +18,21 @@ pub(crate) struct ReceiptReader {
     passed: Index,
     /// The last turn has left entries that it could have read.
     is_behind: bool,
+    studies: Studies<0, Parts>,
 }
 
 impl ReceiptReader {
     pub fn new(origin: u64) -> ReceiptReader {
-        ReceiptReader { scanner: Scanner::new(origin), passed: 0, is_behind: false }
+        ReceiptReader {
+            scanner: Scanner::new(origin),
+            passed: 0,
+            is_behind: false,
+            studies: Studies::default(),
+        }
     }
 
     pub fn deadline_us(&self) -> u64 {
-        if self.is_behind { 0 } else { u64::MAX }
+        if self.is_behind { 0 } else { self.studies.deadline_us() }
     }
 
     pub(super) fn turn<W: World>(
@@ -36,6 +42,9 @@ impl ReceiptReader {
     ) -> Result<Vec<Logged>, Fatal> {
         let (commit, mut found) = (log.raft.commit(), Vec::new());
         self.is_behind = false;
+        if !self.studies.is_empty() {
+            self.studies.tidy(log);
+        }
         if !are_awaited {
             self.passed = self.passed.max(commit);
             return Ok(found);
@@ -46,16 +55,19 @@ impl ReceiptReader {
         }
         // The entries that were passed over may have begun a term.
         log.raft.term_at(self.passed).into_iter().for_each(|term| self.scanner.read(term, &[], &mut found));
-        for entry in
-            log.read_committed(self.passed + 1..=commit, TURN_BYTES, ENTRY_BYTES)?.unwrap_or_default()
-        {
-            self.scanner.read(
-                entry.term,
-                if entry.kind == Kind::Normal { &entry.payload } else { &[] },
-                &mut found,
-            );
-            (self.passed, self.is_behind) = (entry.index, entry.index < commit);
+        let mut work = Work::up_to(TURN_STEPS);
+        while self.passed < commit && !work.is_spent() {
+            let parts = match self.studies.get(log, self.passed + 1, &mut work, |entry, _| Parts::of(entry)) {
+                Ok(Some(studied)) => studied.result,
+                // A turn follows when the entry is ready, or has been repaired.
+                Ok(None) | Err(LogError::Damaged(_)) => return Ok(found),
+                Err(error) => return Err(error.into()),
+            };
+            self.scanner.read(parts.term, &parts.control_records, &mut found);
+            work.done += parts.control_records.len();
+            self.passed += 1;
         }
+        self.is_behind = self.passed < commit;
         Ok(found)
     }
 }

@@ -6,26 +6,29 @@
 //!   password and a rotation shut a gateway out, as they do a former member.
 
 use super::log_view::LogView;
+use super::studies::{ENTRY_BYTES, LONG_BYTES, Parts, Studies, Work};
 use super::writes;
 use crate::{Fatal, World};
 use redisraft_consensus::{Index, Term};
-use redisraft_model::bridge::changes::Call;
+use redisraft_model::bridge::changes::{Call, ChangesOutcome};
+use redisraft_model::bridge::{Bridge, ToMain};
 use redisraft_model::effects::touched::is_message;
 use redisraft_model::records::implicit_deletions;
 use redisraft_model::records::notifications::{Classes, Demand};
-use redisraft_model::records::receipts::{Logged, Scanner, effects_length};
+use redisraft_model::records::receipts::{Logged, Scanner};
 use redisraft_model::shared_config::{Change, State};
 use redisraft_model::status::Status;
 use redisraft_model::tap::{self, Heard, Outline, Question, SecretUpdate, TapResponse};
-use redisraft_storage::log::{Kind, LogError};
-use std::cell::OnceCell;
+use redisraft_storage::log::{Entry, LogError};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// So much of the log is read for one gateway in one turn. An answer ends with the entry that brings it to this size.
 const CHUNK_BYTES: usize = 256 << 10;
-/// An entry counts as this much longer than its payload, which bounds their number.
-const ENTRY_BYTES: usize = 256;
+/// No further gateway reads in a turn that has done so much work (E4).
+const TURN_STEPS: usize = 1 << 20;
+/// What was found in so much of the log is kept for other gateways.
+const KEPT_BYTES: usize = 8 << 20;
 /// A response that nobody waits for is sent when the question is this old.
 const GATHER_US: u64 = 20_000;
 /// By default a server disconnects the subscribers of a longer message. A gateway does so without getting it.
@@ -70,6 +73,8 @@ struct Waiting {
     bytes: usize,
     /// The last [`Heard::Classes`] in `response`.
     classes: Option<Classes>,
+    /// The last entry of the answer if it is long, and the term before it. `response` still lacks what it has.
+    long: Option<(Arc<Searched>, Term)>,
 }
 
 /// One connection of a gateway.
@@ -100,6 +105,9 @@ pub(crate) struct Taps {
     demanded: BTreeMap<Classes, u64>,
     /// See [`Demand::requests`].
     requests: u16,
+    studies: Studies<KEPT_BYTES, Arc<Searched>>,
+    /// The client that reads first in the next turn, if the last turn had no work left for it.
+    left_out: Option<u64>,
 }
 
 impl Taps {
@@ -126,7 +134,8 @@ impl Taps {
 
     pub fn deadline_us(&self) -> u64 {
         let waiting = self.by_client.values().filter_map(|tap| tap.waiting.as_ref());
-        waiting.map(|waiting| waiting.due_us).min().unwrap_or(u64::MAX)
+        let own_us = if self.left_out.is_some() { 0 } else { self.studies.deadline_us() };
+        waiting.map(|waiting| waiting.due_us).fold(own_us, u64::min)
     }
 
     /// The log keeps the entries after each of these, as it does for a slow follower.
@@ -139,7 +148,7 @@ impl Taps {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_client.is_empty()
+        self.by_client.is_empty() && self.studies.is_empty() && self.left_out.is_none()
     }
 
     fn name_of(&mut self, secret: &[u8]) -> u64 {
@@ -183,6 +192,7 @@ impl Taps {
             response: TapResponse { next: question.next, ..TapResponse::default() },
             bytes: 0,
             classes: None,
+            long: None,
         });
     }
 
@@ -197,17 +207,32 @@ impl Taps {
         }
     }
 
-    /// Advances the questions, and returns those that are answered.
-    pub(super) fn turn<W: World>(&mut self, view: &View<W>) -> Result<Vec<(Call, TapResponse)>, Fatal> {
-        let (secret, mut answered) = (self.name_of(view.secret), Vec::new());
-        // Gateways that keep up ask for the same entries, which are searched once.
-        let mut searched = BTreeMap::new();
+    /// Lets the questions read the log, as far as the work of a turn allows.
+    fn read<W: World>(&mut self, view: &View<W>) -> Result<(), Fatal> {
+        let (first, mut work) = (self.left_out.take().unwrap_or(0), Work::up_to(TURN_STEPS));
+        for clients in [first..u64::MAX, 0..first] {
+            for (client, tap) in self.by_client.range_mut(clients) {
+                let Some(waiting) = &mut tap.waiting else { continue };
+                if work.is_spent() {
+                    self.left_out.get_or_insert(*client);
+                } else {
+                    waiting.advance(view, &mut self.studies, &mut work)?;
+                }
+            }
+        }
+        self.studies.tidy(&view.log);
+        Ok(())
+    }
+
+    /// Advances the questions, and sends the answers.
+    pub(super) fn turn<W: World>(&mut self, view: &View<W>) -> Result<(), Fatal> {
+        self.read(view)?;
+        let secret = self.name_of(view.secret);
         for tap in self.by_client.values_mut() {
             let Some(waiting) = &mut tap.waiting else {
                 tap.passed.take_if(|_| view.now_us >= tap.answered_us + SILENCE_US);
                 continue;
             };
-            waiting.advance(view, &mut searched)?;
             let (question, is_confirmed) = (waiting.question, waiting.response.is_confirmed);
             let users = view.users.filter(|users| users.version > question.users);
             let lacks_secret = question.secret != secret && !question.confirms;
@@ -217,7 +242,8 @@ impl Taps {
             if !(is_confirmed || needs_login || has_response || view.now_us >= waiting.due_us) {
                 continue;
             }
-            let Waiting { call, mut response, .. } = tap.waiting.take().expect("it was there above");
+            let mut ended = tap.waiting.take().expect("it was there above");
+            let mut response = std::mem::take(&mut ended.response);
             response.users = users.map(|_| (view.users_since)(question.users));
             response.outline = Outline::clone(&self.outline);
             response.outline.is_fit &= view.users.is_some() && question.next <= view.committed + 1;
@@ -235,9 +261,9 @@ impl Taps {
                 tap.secret_request = None;
             }
             (tap.told, tap.answered_us) = (Some(self.outline.clone()), view.now_us);
-            answered.push((call, response));
+            ended.send(&view.log, response);
         }
-        Ok(answered)
+        Ok(())
     }
 }
 
@@ -246,10 +272,28 @@ impl Waiting {
         self.due_us = self.due_us.min(due_us);
     }
 
+    /// What a long entry has for the gateway may be long too, so another thread adds and encodes it (E4).
+    fn send<W: World>(mut self, log: &LogView<W>, response: TapResponse) {
+        // A response that A2 has emptied ends before the long entry.
+        let long = self.long.take().filter(|_| response.next > self.question.next);
+        let is_long = long.is_some();
+        self.response = response;
+        let finish = move |bridge: &Bridge| {
+            if let Some((searched, previous_term)) = long {
+                self.scan(previous_term, &searched.parts, 0);
+                self.tell(&searched);
+            }
+            bridge.group_messages.add_gap(&mut self.response.heard);
+            bridge.tell_main(ToMain::Changes(self.call, ChangesOutcome::TapResponse(self.response.encode())));
+        };
+        if is_long { log.run_aside(Box::new(finish)) } else { finish(log.bridge()) }
+    }
+
     fn advance<W: World>(
         &mut self,
         view: &View<W>,
-        searched: &mut BTreeMap<Index, Searched>,
+        studies: &mut Studies<KEPT_BYTES, Arc<Searched>>,
+        work: &mut Work,
     ) -> Result<(), Fatal> {
         if view.users.is_none() {
             return Ok(()); // A2
@@ -277,7 +321,7 @@ impl Waiting {
             self.skip_to_end(view);
             self.hurry(view.now_us);
         }
-        self.read(view, searched)
+        self.read(view, studies, work)
     }
 
     fn skip_to_end<W>(&mut self, view: &View<W>) {
@@ -289,7 +333,8 @@ impl Waiting {
     fn read<W: World>(
         &mut self,
         view: &View<W>,
-        searched: &mut BTreeMap<Index, Searched>,
+        studies: &mut Studies<KEPT_BYTES, Arc<Searched>>,
+        work: &mut Work,
     ) -> Result<(), Fatal> {
         let mut read_bytes = 0;
         while self.response.next <= view.committed {
@@ -297,21 +342,27 @@ impl Waiting {
                 self.hurry(view.now_us);
                 break;
             }
-            let entry = match view.log.read_soon(self.response.next) {
-                Ok(Some(entry)) => entry,
-                // A turn follows when the entry has been read, or repaired.
+            let (searched, payload_bytes) = match studies.get(&view.log, self.response.next, work, study) {
+                Ok(Some(studied)) => (studied.result, studied.payload_bytes),
+                // A turn follows when the entry is ready, or has been repaired.
                 Ok(None) | Err(LogError::Damaged(_)) => break,
                 Err(error) => return Err(error.into()),
             };
-            let payload = if entry.kind == Kind::Normal { &entry.payload[..] } else { &[] };
-            read_bytes += payload.len() + ENTRY_BYTES;
-            let searched = searched.entry(self.response.next).or_insert_with(|| search(payload));
+            let previous_term = view.log.raft.term_at(self.response.next - 1).unwrap_or(0);
+            if payload_bytes > LONG_BYTES {
+                (self.long, self.response.next) =
+                    (Some((searched.clone(), previous_term)), self.response.next + 1);
+                self.hurry(view.now_us);
+                break;
+            }
+            read_bytes += payload_bytes + ENTRY_BYTES;
+            work.done += payload_bytes;
             let (heard, known) = (&searched.heard, self.response.logged.len());
-            self.scan(view, entry.term, &payload[searched.effects_length..]);
+            self.scan(previous_term, &searched.parts, view.now_us);
             // A gateway answers a `PUBLISH` only when it has the receipt.
             let is_awaited = self.response.logged.len() > known
                 && heard.iter().any(|it| it.is_for(tap::Listens::Messages));
-            let has_response = self.tell(searched, payload);
+            let has_response = self.tell(searched);
             // A barrier may wait for any entry, even one without keys.
             if is_awaited || has_response || self.question.interest.keys {
                 self.hurry(view.now_us);
@@ -326,10 +377,9 @@ impl Waiting {
 
     /// Adds to the answer what the gateway's clients want from the next entry. Returns whether a client is waiting for
     /// what was added.
-    fn tell(&mut self, searched: &Searched, payload: &[u8]) -> bool {
+    fn tell(&mut self, searched: &Searched) -> bool {
         let Question { listens, interest, .. } = self.question;
-        let ((effects, control_records), mut has_response) =
-            (payload.split_at(searched.effects_length), false);
+        let (Parts { effects, control_records, .. }, mut has_response) = (&searched.parts, false);
         if interest.keys {
             // Invalidations go before messages, so that a client that reacts to a message does not read a stale cache.
             self.response
@@ -352,17 +402,12 @@ impl Waiting {
         has_response
     }
 
-    /// Takes the `control_records` of the next entry, which is of `term`.
-    fn scan<W>(&mut self, view: &View<W>, term: Term, control_records: &[u8]) {
-        // The gateway knows the term of the entry before.
+    /// Takes the control records of the next entry. The gateway knows the term of the entry before.
+    fn scan(&mut self, previous_term: Term, parts: &Parts, now_us: u64) {
         let (mut scanner, known) = (Scanner::new(self.question.origin), self.response.logged.len());
-        scanner.read(
-            view.log.raft.term_at(self.response.next - 1).unwrap_or(0),
-            &[],
-            &mut self.response.logged,
-        );
+        scanner.read(previous_term, &[], &mut self.response.logged);
         self.response.logged.truncate(known);
-        scanner.read(term, control_records, &mut self.response.logged);
+        scanner.read(parts.term, &parts.control_records, &mut self.response.logged);
         for logged in &self.response.logged[known..] {
             self.due_us = self.due_us.min(match logged {
                 // Its client has the reply from the leader, unless a term or a last receipt follows.
@@ -370,7 +415,7 @@ impl Waiting {
                     self.bytes += receipt.output.len() + ENTRY_BYTES;
                     self.since_us + GATHER_US
                 }
-                _ => view.now_us,
+                _ => now_us,
             });
         }
     }
@@ -380,16 +425,21 @@ impl Waiting {
 struct Searched {
     /// The entry's messages, expiries and evictions.
     heard: Vec<Heard>,
-    effects_length: usize,
+    parts: Parts,
     /// Each of these two fields is computed when a gateway first needs it. `notified` is `heard` with the
     /// notifications.
-    invalidation: OnceCell<Option<Heard>>,
-    notified: OnceCell<Vec<Heard>>,
+    invalidation: OnceLock<Option<Heard>>,
+    notified: OnceLock<Vec<Heard>>,
 }
 
-fn search(payload: &[u8]) -> Searched {
-    let effects_length = effects_length(payload);
-    let (mut effects, mut heard) = (redisraft_resp::effects(&payload[..effects_length]), Vec::new());
+fn study(entry: Entry, _: &Bridge) -> Arc<Searched> {
+    let parts = Parts::of(entry);
+    let heard = search(&parts.effects);
+    Arc::new(Searched { heard, parts, invalidation: OnceLock::new(), notified: OnceLock::new() })
+}
+
+fn search(effects: &[u8]) -> Vec<Heard> {
+    let (mut effects, mut heard) = (redisraft_resp::effects(effects), Vec::new());
     let mut message_bytes = 0;
     while let Some(effect) = effects.step() {
         let database = effect.database;
@@ -411,7 +461,7 @@ fn search(payload: &[u8]) -> Searched {
             heard.push(Heard::Message { is_sharded, channel: channel.into(), payload: payload.into() });
         }
     }
-    Searched { heard, effects_length, invalidation: OnceCell::new(), notified: OnceCell::new() }
+    heard
 }
 
 #[cfg(test)]
@@ -422,9 +472,6 @@ mod tests {
     fn messages_of_one_entry_end_with_a_gap_at_the_limit() {
         let (mut entry, payload) = (Vec::new(), vec![0; MAX_ENTRY_MESSAGE_BYTES / 3]);
         (0..3).for_each(|_| redisraft_resp::encode_command(&mut entry, &[b"PUBLISH", b"c", &payload]));
-        assert!(matches!(
-            search(&entry).heard[..],
-            [Heard::Message { .. }, Heard::Message { .. }, Heard::Gap]
-        ));
+        assert!(matches!(search(&entry)[..], [Heard::Message { .. }, Heard::Message { .. }, Heard::Gap]));
     }
 }

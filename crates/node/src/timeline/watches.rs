@@ -3,15 +3,15 @@
 //! * P13 The answer is no only if no effect between the first `WATCH` and the question may have touched one of the keys.
 
 use super::log_view::LogView;
-use super::receipts::{ENTRY_BYTES, TURN_BYTES};
+use super::receipts::TURN_STEPS;
+use super::studies::{Parts, Studies, Work};
 use crate::{Fatal, World};
 use redisraft_consensus::Index;
 use redisraft_model::bridge::receipts::WatchQuestion;
-use redisraft_model::bridge::{Answer, Epoch, RequestId};
-use redisraft_model::effects::touched::{Touched, Words};
-use redisraft_model::records::receipts::effects_length;
+use redisraft_model::bridge::{Answer, Bridge, Epoch, RequestId};
+use redisraft_model::effects::touched::Words;
 use redisraft_resp::effects;
-use redisraft_storage::log::{Kind, LogError};
+use redisraft_storage::log::{Entry, LogError};
 use rustc_hash::FxHashSet;
 
 /// Keys count as changed if more than this was logged since they were watched.
@@ -29,6 +29,7 @@ pub(crate) struct Watches {
     /// `since` of each moves on with the search, so that all of them read an entry together.
     open: Vec<Open>,
     is_behind: bool,
+    studies: Studies<0, Option<FxHashSet<u64>>>,
 }
 
 impl Watches {
@@ -37,7 +38,7 @@ impl Watches {
     }
 
     pub fn deadline_us(&self) -> u64 {
-        if self.is_behind { 0 } else { u64::MAX }
+        if self.is_behind { 0 } else { self.studies.deadline_us() }
     }
 
     /// `logged` is the leadership, and the offset of its stream up to which all effects are in the log.
@@ -45,11 +46,13 @@ impl Watches {
         &mut self,
         log: &LogView<W>,
         logged: Option<(Epoch, u64)>,
-        touched: &Touched,
     ) -> Result<Vec<(RequestId, Answer)>, Fatal> {
-        let (mut answers, mut read_bytes) = (Vec::new(), 0);
+        let (mut answers, mut work) = (Vec::new(), Work::up_to(TURN_STEPS));
         self.is_behind = false;
-        self.answer(&mut answers, |Open { question, end, .. }| {
+        if !self.studies.is_empty() {
+            self.studies.tidy(log);
+        }
+        answer(&mut self.open, &mut answers, |Open { question, end, .. }| {
             let Some((_, offset)) = logged.filter(|(epoch, _)| *epoch == question.epoch) else {
                 return Some(Answer::NoLeader);
             };
@@ -60,48 +63,50 @@ impl Watches {
             (!is_in_reach).then_some(Answer::Count(1))
         });
         loop {
-            self.answer(&mut answers, |open| (open.question.since >= open.end?).then_some(Answer::Count(0)));
+            answer(&mut self.open, &mut answers, |open| {
+                (open.question.since >= open.end?).then_some(Answer::Count(0))
+            });
             let begun = self.open.iter().filter(|open| open.end.is_some());
             let Some(index) = begun.map(|open| open.question.since + 1).min() else { return Ok(answers) };
-            if read_bytes >= TURN_BYTES {
+            if work.is_spent() {
                 self.is_behind = true;
                 return Ok(answers);
             }
-            let keys = match log.read_soon(index) {
-                Ok(Some(entry)) => {
-                    read_bytes += entry.payload.len() + ENTRY_BYTES + self.open.len();
-                    keys_of(if entry.kind == Kind::Normal { &entry.payload } else { &[] }, touched)
-                }
-                Ok(None) => return Ok(answers), // a turn follows when it has been read
+            let keys = match self.studies.get(log, index, &mut work, keys_of) {
+                Ok(Some(studied)) => studied.result.as_ref(),
+                Ok(None) => return Ok(answers), // a turn follows when it is ready
                 Err(LogError::Damaged(_)) => None,
                 Err(error) => return Err(error.into()),
             };
-            self.answer(&mut answers, |Open { question, end, .. }| {
+            answer(&mut self.open, &mut answers, |Open { question, end, .. }| {
+                work.done += 1;
                 end.filter(|_| question.since + 1 == index)?;
+                work.done += question.keys.len();
                 question.since = index;
                 let is_touched = |keys: &FxHashSet<u64>| question.keys.iter().any(|key| keys.contains(key));
-                keys.as_ref().is_none_or(is_touched).then_some(Answer::Count(1))
+                keys.is_none_or(is_touched).then_some(Answer::Count(1))
             });
         }
     }
+}
 
-    fn answer(
-        &mut self,
-        answers: &mut Vec<(RequestId, Answer)>,
-        mut of: impl FnMut(&mut Open) -> Option<Answer>,
-    ) {
-        self.open.retain_mut(|open| of(open).map(|answer| answers.push((open.request_id, answer))).is_none());
-    }
+fn answer(
+    all: &mut Vec<Open>,
+    answers: &mut Vec<(RequestId, Answer)>,
+    mut of: impl FnMut(&mut Open) -> Option<Answer>,
+) {
+    all.retain_mut(|open| of(open).map(|answer| answers.push((open.request_id, answer))).is_none());
 }
 
 /// The hashes of the keys that an entry may have changed, or `None` if that may be any key.
-fn keys_of(payload: &[u8], touched: &Touched) -> Option<FxHashSet<u64>> {
-    let (mut walk, mut keys) = (effects(&payload[..effects_length(payload)]), FxHashSet::default());
+fn keys_of(entry: Entry, bridge: &Bridge) -> Option<FxHashSet<u64>> {
+    let parts = Parts::of(entry);
+    let (mut walk, mut keys) = (effects(&parts.effects), FxHashSet::default());
     while let Some(effect) = walk.step() {
         if !effect.is("SELECT") {
             let mut words = Words::default();
             words.add(effect.arguments(), true);
-            keys.extend(touched.keys_of(&words)?);
+            keys.extend(bridge.touched.keys_of(&words)?);
         }
     }
     walk.rest().is_empty().then_some(keys)
