@@ -6,6 +6,7 @@
 
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
+use redisraft_admin::past;
 use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::gateways::tap_rights::{self, has_rule};
 
@@ -73,6 +74,22 @@ pub fn refusal_in_any_database(ctx: &Ctx, command: &[&Str], is_group: bool) -> O
         (!allows_in_all_databases(&user, ctx, command, is_group))
             .then(|| format!("NOPERM {name} needs a user with the right to all databases"))
     })
+}
+
+/// The error for the user of this name, if it has `command` only by a category, which grants no view of the past.
+pub fn refusal_of_past(ctx: &Ctx, name: &[u8], command: &str) -> Option<String> {
+    let user = User::named(OwnedStr::new(name))?;
+    if OwnedStr::with(&past::GRANT, |grant| user.may_run(ctx, grant)) {
+        return None;
+    }
+    let description = ctx.call(&[&b"ACL"[..], b"GETUSER", name]).ok().map(|reply| reply.to_reply());
+    let is_named = description.is_some_and(|all| past::selectors(&all).any(|it| past::names(it, command)));
+    (!is_named).then(|| past::refusal(command))
+}
+
+/// As [`refusal_of_past`], for the calling user.
+pub fn refusal_of_past_to_caller(ctx: &Ctx, command: &str) -> Option<String> {
+    refusal_of_past(ctx, ctx.user_name()?.bytes(), command)
 }
 
 /// Restricts an administrative command to users who may run the server's own `@admin @dangerous` commands.

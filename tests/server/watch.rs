@@ -205,13 +205,14 @@ fn a_watcher_needs_only_the_right_to_read_its_keys_and_learns_nothing_of_others(
         &["+raft.watch", "%R~app:*"][..],
         &["+@all", "~app:*", "%W~*"],
         &["+del", "~*", "(+raft.watch ~app:*)"],
+        &["+@all", "-acl", "~*", "(+raft.watch ~app:*)"],
     ] {
         for mut watcher in log_in(&mut admin, rules) {
             assert_eq!(changes_since(&mut watcher, "*", first), visible, "{rules:?}");
             assert_eq!(changes_since(&mut watcher, "secret", first), "flushed", "{rules:?}");
         }
     }
-    for rules in [&["+get", "~*"][..], &["+@all", "-@read", "~*"], &["+@all", "-get", "~*"]] {
+    for rules in [&["+get", "~*"][..], &["+@read", "-scan", "~*"], &["+@all", "-@dangerous", "~*"]] {
         for mut watcher in log_in(&mut admin, rules) {
             assert_error(watcher.run(&format!("RAFT.WATCH * {first}")), "NOPERM");
         }
@@ -230,6 +231,23 @@ fn a_watcher_needs_only_the_right_to_read_its_keys_and_learns_nothing_of_others(
     }
     for reply in block(&mut admin, "ACL SETUSER user1 -raft.watch;SET app:d 2") {
         assert_error(reply, "NOPERM");
+    }
+}
+
+#[test]
+fn no_category_grants_a_command_that_shows_the_past() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start_with(&options(1));
+    let [mut admin, mut user] = [(); 2].map(|()| cluster.connect(0));
+    write(&mut admin, "SET token used;DEL token;ACL SETUSER ann on >secret +@all -acl|setuser -scan ~*");
+    write(&mut user, "AUTH ann secret");
+    for line in ["RAFT.WATCH * 1", "RAFT.CHANGES 1", "RAFT.RESTORE STATUS", "RAFT.STEP"] {
+        let name = line.split(' ').next().unwrap();
+        assert_error(user.run(line), &format!("NOPERM {name} can show deleted values"));
+        assert!(admin.call(&["ACL", "SETUSER", "ann", &format!("(+{name} ~*)")]).unwrap().is_ok());
+        for reply in [user.run(line), admin.run(line)] {
+            assert!(!reply.is_error("NOPERM"), "{line}: {reply}");
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `membership.rs`, `relocation.rs`, `changes.rs` | the arguments of commands, and some of their replies |
 //! | `watch.rs` | the arguments of `RAFT.WATCH`, and which changes its user may see |
+//! | `past.rs` | who may use the commands that show former values |
 //! | `founding.rs`, `import.rs` | whether `INIT` or `JOIN` may begin, and whether an import is complete |
 //! | `bootstrap/`, `seeds.rs` | the bootstrap by `raft.seeds`: the election of a founder, and when a node takes part |
 //! | `second_cluster.rs` | whether a seed is in a cluster already: before an `INIT`, and on a member |
@@ -23,6 +24,7 @@ pub mod fence;
 pub mod founding;
 pub mod import;
 pub mod membership;
+pub mod past;
 pub mod relocation;
 pub mod second_cluster;
 pub mod seeds;

@@ -1,18 +1,16 @@
 //! The words of `RAFT.WATCH`, and which changes its user may see. The raft thread applies the pattern
 //! (`node/timeline/filters.rs`). Only the server knows the rights, so they are applied here, to each answer.
 //!
-//! A user sees the changes of a key only if one of its selectors allows both the command and reading that key. `+@all`
-//! and `+@read` may be older than the command, so a user that has not got it by name must also be allowed to `GET` the
+//! A user sees the changes of a key only if one of its selectors names the command (`past.rs`), and allows reading that
 //! key.
 
 use crate::changes::read_question;
-use redisraft_frontend::gateways::tap_rights::has_rule;
+use crate::past;
 use redisraft_model::bridge::changes::{ChangesOutcome, Filter, Question, Wanted};
 use redisraft_resp::Reply;
-use std::cell::LazyCell;
 use std::ffi::CStr;
 
-const NAME: &[u8] = b"RAFT.WATCH";
+const NAME: &str = "RAFT.WATCH";
 /// The server takes the word after this one for a key that the command reads. Only the checks of rights use that form.
 pub const KEY_FOLLOWS: &CStr = c"RIGHT TO KEY";
 
@@ -20,8 +18,6 @@ const FORMS: &str =
     "RAFT.WATCH takes pattern [index] [COUNT n] [BLOCK ms] [HISTORY name], or pattern and HISTORY alone";
 const NO_INDEX: &str = "ERR BLOCK needs an index to wait at: RAFT.WATCH with the pattern alone gives one";
 const LOST_RIGHT: &str = "NOPERM this user has no permissions to run the 'raft.watch' command";
-const CANNOT_GET: &str =
-    "NOPERM RAFT.WATCH shows values: this user needs the right to GET the keys, or the rule +raft.watch";
 /// A node keeps the pattern for a while, and a match takes a time that may grow with its length.
 const MAX_PATTERN_BYTES: usize = 512;
 /// After changes that it may not see, a watcher waits only this much longer. It must learn its new index.
@@ -39,7 +35,7 @@ pub enum Next {
     /// The client goes on waiting, for the answer to a new [`Watch::question`].
     Asks,
     Replies(ChangesOutcome),
-    Refuses(&'static str),
+    Refuses(String),
 }
 
 /// One call of `RAFT.WATCH`.
@@ -71,7 +67,7 @@ impl Watch {
         let (pattern, question) = parse(words)?;
         let filter = Filter { database, pattern: pattern.into(), readable: None };
         let mut watch = Watch { blocks_until_us: now_us.saturating_add(question.block_us), question, filter };
-        watch.filter.readable = watch.readable(user);
+        watch.filter.readable = watch.readable(user)?;
         Ok(watch)
     }
 
@@ -83,28 +79,23 @@ impl Watch {
 
     /// Takes the raft thread's answer to the last question.
     pub fn receive(&mut self, outcome: ChangesOutcome, user: &impl Rights, now_us: u64) -> Next {
-        if !user.allows(self.filter.database, &[NAME, &self.filter.pattern]) {
-            return Next::Refuses(LOST_RIGHT);
+        if !user.allows(self.filter.database, &[NAME.as_bytes(), &self.filter.pattern]) {
+            return Next::Refuses(LOST_RIGHT.into());
         }
-        // The raft thread may have left out keys that the user may read by now.
-        if self.filter.readable.is_some() {
-            let readable = self.readable(user);
-            if std::mem::replace(&mut self.filter.readable, readable) != self.filter.readable {
+        // The raft thread may have selected the keys by former rights.
+        match self.readable(user) {
+            Err(refusal) => return Next::Refuses(refusal),
+            Ok(readable) if readable != self.filter.readable => {
+                self.filter.readable = readable;
                 return Next::Asks;
             }
+            Ok(_) => {}
         }
         let ChangesOutcome::Watched { next, mut entries, is_current } = outcome else {
             return Next::Replies(outcome);
         };
         entries.iter_mut().for_each(|(_, selection)| selection.retain(|key| self.may_watch(key, user)));
         entries.retain(|(_, selection)| !selection.positions.is_empty());
-        let is_named = LazyCell::new(|| user.description().is_some_and(|it| has_rule(&it, "+raft.watch")));
-        let mut shown = entries
-            .iter()
-            .flat_map(|(_, it)| it.iter().filter(|c| c.kind.has_key()).map(|c| it.changes.bytes(c.key)));
-        if !shown.all(|key| user.allows(self.filter.database, &[b"GET", key]) || *is_named) {
-            return Next::Refuses(CANNOT_GET);
-        }
         let may_end = is_current || self.question.block_us > 0;
         if !entries.is_empty() || may_end && now_us >= self.blocks_until_us {
             return Next::Replies(ChangesOutcome::Watched { next, entries, is_current });
@@ -115,20 +106,27 @@ impl Watch {
     }
 
     fn may_watch(&self, key: &[u8], user: &impl Rights) -> bool {
-        user.allows(self.filter.database, &[NAME, KEY_FOLLOWS.to_bytes(), key])
+        user.allows(self.filter.database, &[NAME.as_bytes(), KEY_FOLLOWS.to_bytes(), key])
     }
 
-    /// The user's patterns of keys, if the watched pattern seems to reach beyond them.
-    fn readable(&self, user: &impl Rights) -> Option<Vec<Vec<u8>>> {
-        if !matches!(self.question.wanted, Wanted::From(_)) || self.may_watch(&self.filter.pattern, user) {
-            return None;
+    /// The patterns of the keys that the user may watch. An administrator has none, unless they spare the main thread
+    /// work. The error is the reply.
+    fn readable(&self, user: &impl Rights) -> Result<Option<Vec<Vec<u8>>>, String> {
+        let is_administrator = user.allows(self.filter.database, &past::GRANT);
+        if is_administrator && self.may_watch(&self.filter.pattern, user) {
+            return Ok(None);
         }
-        let description = user.description()?;
-        let selectors = std::iter::once(&description).chain(description.field("selectors")?.elements());
-        let keys: Option<Vec<&[u8]>> = selectors.map(|selector| selector.field("keys")?.bytes()).collect();
-        let rules = keys?.into_iter().flat_map(|keys| keys.split(|byte| *byte == b' '));
+        let description = user.description().unwrap_or(Reply::Nil);
+        let selectors = past::selectors(&description).filter(|it| is_administrator || past::names(it, NAME));
+        let keys = Vec::from_iter(selectors.filter_map(|selector| selector.field("keys")?.bytes()));
+        if keys.is_empty() {
+            return Err(past::refusal(NAME));
+        }
+        let rules = keys.into_iter().flat_map(|keys| keys.split(|byte| *byte == b' '));
         let patterns = rules.filter(|rule| !rule.starts_with(b"%W~"));
-        Some(patterns.filter_map(|rule| Some(rule.splitn(2, |byte| *byte == b'~').nth(1)?.into())).collect())
+        Ok(Some(
+            patterns.filter_map(|rule| Some(rule.splitn(2, |byte| *byte == b'~').nth(1)?.into())).collect(),
+        ))
     }
 }
 
@@ -145,18 +143,18 @@ mod tests {
         rules: &'static str,
     }
 
-    const READER: User = User { commands: "RAFT.WATCH GET", keys: "a*", rules: "+@all" };
+    const READER: User = User { commands: "RAFT.WATCH ACL", keys: "a*", rules: "+@all" };
 
     impl Rights for User {
         fn allows(&self, _: u32, command: &[&[u8]]) -> bool {
-            let key = command.last().filter(|_| command[0] == b"GET" || command.len() == 3);
+            let key = command.last().filter(|_| command[0] != b"ACL" && command.len() == 3);
             self.commands.split(' ').any(|name| name.as_bytes() == command[0])
                 && key.is_none_or(|key| glob::matches(self.keys.as_bytes(), key))
         }
 
         fn description(&self) -> Option<Reply> {
             let texts = |words: &[&str]| Vec::from_iter(words.iter().map(|it| Reply::Bulk((*it).into())));
-            let selector = Reply::Array(texts(&["keys", "%W~w* %R~s~*"]));
+            let selector = Reply::Array(texts(&["commands", "+@read", "keys", "%W~w* %R~s~*"]));
             let root = texts(&["commands", self.rules, "keys", &format!("~{}", self.keys), "selectors"]);
             Some(Reply::Array([root, vec![Reply::Array(vec![selector])]].concat()))
         }
@@ -230,14 +228,17 @@ mod tests {
     }
 
     #[test]
-    fn a_category_alone_shows_no_values_to_a_user_that_cannot_read_them() {
-        for (commands, rules, expected) in [
-            ("RAFT.WATCH", "+@all -get", Next::Refuses(CANNOT_GET)),
-            ("RAFT.WATCH", "-@all +raft.watch", Next::Replies(watched(&[0], true))),
-            ("GET", "-@all +get", Next::Refuses(LOST_RIGHT)),
+    fn only_the_selectors_that_name_the_command_grant_it_to_a_user_that_cannot_change_users() {
+        let named = User { commands: "RAFT.WATCH", rules: "-@all +raft.watch", ..READER };
+        assert_eq!(watch("* 1", &named).unwrap().filter.readable, Some(vec![b"a*".into()]));
+        let (by_category, without) = (User { rules: "+@all -acl", ..named }, User { commands: "", ..named });
+        assert_eq!(watch("a* 1", &by_category).err(), Some(past::refusal(NAME)));
+        for (user, expected) in [
+            (by_category, Next::Refuses(past::refusal(NAME))),
+            (without, Next::Refuses(LOST_RIGHT.into())),
+            (named, Next::Asks),
         ] {
-            let user = User { commands, rules, ..READER };
-            assert_eq!(watch("a* 1", &user).unwrap().receive(watched(&[0], true), &user, 0), expected);
+            assert_eq!(watch("a* 1", &READER).unwrap().receive(watched(&[0], true), &user, 0), expected);
         }
     }
 }

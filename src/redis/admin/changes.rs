@@ -29,6 +29,7 @@ impl Reader for Administrator {
         let Administrator { state, is_group } = *self;
         blocked.wake(move |ctx, words| match outcome {
             ChangesOutcome::TapResponse(response) => send_response(ctx, state, words, &response, is_group),
+            _ if let Some(refusal) = refusal_of_changes(ctx, words) => ctx.reply_error(&refusal),
             outcome => send(ctx, state.serving, words, &outcome, is_group),
         });
     }
@@ -38,7 +39,15 @@ impl Reader for Administrator {
     }
 }
 
+/// `RAFT.TAP` has rules of its own.
+fn refusal_of_changes(ctx: &Ctx, words: &[&Str]) -> Option<String> {
+    words[0].is("RAFT.CHANGES").then(|| acl::refusal_of_past_to_caller(ctx, "RAFT.CHANGES")).flatten()
+}
+
 pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    if let Some(refusal) = refusal_of_changes(ctx, words) {
+        return ctx.reply_error(&refusal);
+    }
     match changes::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>()) {
         Ok(question) => ask(ctx, state, words, |call| ToNode::Changes(call, question)),
         Err(error) => ctx.reply_error(&error),

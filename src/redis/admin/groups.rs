@@ -115,7 +115,11 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let is_own = ctx
         .user_name()
         .is_some_and(|name| name.bytes() == OWN_USER.to_bytes() && User::named(name).is_none());
-    if let Some(refusal) = (!is_own).then(|| acl::refusal_of_administrative(ctx, words)).flatten() {
+    let refusal = || {
+        acl::refusal_of_administrative(ctx, words)
+            .or_else(|| acl::refusal_of_past_to_caller(ctx, "RAFT.STEP"))
+    };
+    if let Some(refusal) = (!is_own).then(refusal).flatten() {
         return ctx.reply_error(&refusal);
     }
     let (serving, words, settings) = (state.serving, arguments(words), module_settings::current());

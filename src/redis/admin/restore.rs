@@ -16,6 +16,7 @@ use redisraft_restore::auth::rights_probe;
 use redisraft_restore::{COPIED_SETTINGS, Local, Recipe, RestoreCommand};
 use std::time::Duration;
 
+const NAME: &str = "RAFT.RESTORE";
 const SHARING_POLL: Duration = Duration::from_millis(10);
 const SHARING_POLLS: u32 = 500;
 const NEEDED_RIGHT: &str =
@@ -27,6 +28,9 @@ pub fn restore_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 
 fn run(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Result<Done, String> {
     let order = RestoreCommand::parse(&words[1..].iter().map(|word| word.bytes()).collect::<Vec<_>>())?;
+    if let Some(refusal) = acl::refusal_of_past_to_caller(ctx, NAME) {
+        return Ok(ctx.reply_error(&refusal));
+    }
     let Some(checked_rights) = ctx.user_name().and_then(|name| checked_rights(ctx, state, name.bytes()))
     else {
         return Ok(ctx.reply_error(&format!("NOPERM {NEEDED_RIGHT}")));
@@ -116,6 +120,6 @@ pub fn checked_rights(ctx: &Ctx, state: &Admin, name: &[u8]) -> Option<CheckedRi
     let is_group = state.serving.slots.is_group();
     let has_right =
         OwnedStr::with(&rights_probe(), |probe| acl::allows_in_all_databases(&user, ctx, probe, is_group));
-    has_right
+    (has_right && acl::refusal_of_past(ctx, name, NAME).is_none())
         .then(|| state.sharing.checked_rights(name).unwrap_or(CheckedRights { user: name.into(), rights: 0 }))
 }

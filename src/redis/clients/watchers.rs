@@ -92,7 +92,7 @@ impl Reader for Watcher {
         match self.watch.receive(outcome, &RightsOf::client(state, self.client), clock::now_us()) {
             Next::Asks => self.ask(blocked),
             Next::Replies(outcome) => self.wake(blocked, move |ctx, _| readers::send(ctx, state, &outcome)),
-            Next::Refuses(error) => self.wake(blocked, move |ctx, _| ctx.reply_error(error)),
+            Next::Refuses(error) => self.wake(blocked, move |ctx, _| ctx.reply_error(&error)),
         }
     }
 
