@@ -173,6 +173,7 @@ pub fn seeds() -> Seeds {
             "failure",
             Frame::Failure(FailureFrame::Keys { keys: vec![Key { database: 1, name: b"k".to_vec() }] }),
         ),
+        ("watched", Frame::Watched(redisraft_model::effects::sieve::Clue::all_of(1, b"job:*:state"))),
         ("slice", Frame::Slices(slice)),
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
         ("order", Frame::Rotation(order)),

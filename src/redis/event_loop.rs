@@ -4,8 +4,8 @@ use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{audit, gateway_logins, group_users, logins, parting, restoring, states, tickets};
 use crate::redis::clients::{
-    description, forwarding, gateway, idle, listeners, long_replies, registry, reserved_connections,
-    send_away, slots, tracking,
+    description, expiries, forwarding, gateway, idle, listeners, long_replies, registry,
+    reserved_connections, send_away, slots, tracking,
 };
 use crate::redis::config::{
     command_table, config_file, descriptors, mistakes, module_settings, protected_mode, server_settings, tls,
@@ -104,6 +104,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
         }
         Event::DatabasesReplaced(command) => {
             restoring::note_flush(state.admin);
+            state.serving.watched.databases_replaced();
             audit::databases_replaced(ctx, state.admin, command);
         }
         Event::Shutdown => stop(ctx, state),
@@ -186,6 +187,12 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             state.serving.forwarding.accept_only(&mut forwarding::host(state.serving), &secrets)
         }
         ToMain::Changes(call, outcome) => state.serving.readers.receive(call, outcome),
+        ToMain::Watched(clues) => {
+            expiries::on_clues(ctx, state.serving, clues);
+            if state.serving.gate.leads() {
+                implicit_deletions::watch(state.serving);
+            }
+        }
         ToMain::Heard(heard) => gateway::deliver(ctx, state.serving, heard),
         ToMain::Tickets(report) => gateway_logins::handle(ctx, state.admin, report),
         ToMain::BarrierPassed(barrier) => state.serving.follower_reads.pass(barrier),

@@ -343,6 +343,34 @@ fn fields_that_expire_are_told_apart_at_the_leader_that_set_their_time_and_at_th
     assert!(changes_since(&mut watcher, "h", first).contains("written h HDEL h d"));
 }
 
+/// The servers do not sample their keys, which is what a million other keys with a time to live come to.
+#[test]
+fn a_watched_key_expires_although_no_command_or_sample_meets_it() {
+    let _serial = serial(seconds(180));
+    let mut cluster = Cluster::start_with(&options(2));
+    cluster.transfer(0);
+    (0..2).for_each(|node| write(&mut cluster.connect(node), "DEBUG SET-ACTIVE-EXPIRE 0"));
+    let (mut writer, mut watcher) = (cluster.connect(0), cluster.connect(1));
+    write(&mut writer, "SET web:older v PX 1;SET lock v PX 1;SET other v PX 1");
+    let first = writer.run("RAFT.CHANGES").array()[0].integer();
+    let mut await_expiry = |pattern: &str, key: &str| {
+        let expiry = format!("expired {key}");
+        wait_for(&expiry, PATIENCE, || changes_since(&mut watcher, pattern, first).contains(&expiry));
+    };
+    await_expiry("web:*", "web:older");
+    await_expiry("lock", "lock");
+    write(&mut writer, "SET web:new v PX 100");
+    await_expiry("web:*", "web:new");
+    write(&mut writer, "MULTI;SET unwatched v PX 2000;RENAME unwatched web:renamed;EXEC");
+    await_expiry("web:*", "web:renamed");
+    assert_eq!(writer.run("DBSIZE").integer(), 1, "a key that nobody watches is left to the server");
+    write(&mut writer, "SELECT 1;SET web:swapped v PX 1;SWAPDB 0 1");
+    await_expiry("web:*", "web:swapped");
+    write(&mut writer, "SELECT 0;SET web:inherited v PX 2000");
+    cluster.transfer(1);
+    await_expiry("web:*", "web:inherited");
+}
+
 #[test]
 fn a_watcher_with_the_worst_pattern_ends_on_time_and_others_get_the_changes_of_a_long_entry() {
     let _serial = serial(seconds(180));

@@ -281,6 +281,7 @@ impl Node {
             Ok(Frame::Membership(frame)) => self.on_membership_frame(world, from, frame),
             Ok(Frame::Snapshot(frame)) => self.on_snapshot_frame(world, from, frame),
             Ok(Frame::Read(frame)) => self.on_read_frame(world, from, frame)?,
+            Ok(Frame::Watched(clues)) => timeline::tell_clues(world, None, clues),
             Ok(Frame::Sharing(frame)) => self.on_sharing_frame(world, from, frame),
             Ok(Frame::Comparison(frame)) => self.on_comparison_frame(world, from, frame)?,
             Ok(Frame::Slices(frame)) => self.on_slice_frame(world, from, frame)?,

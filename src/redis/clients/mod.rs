@@ -5,6 +5,7 @@ pub mod calls;
 pub mod data;
 pub mod description;
 pub mod effect;
+pub mod expiries;
 mod facts;
 pub mod fieldsets;
 pub mod follower_reads;
@@ -94,6 +95,7 @@ pub struct Serving {
     pub module_writes: module_writes::ModuleWrites,
     pub long_replies: long_replies::LongReplies,
     pub readers: readers::Readers,
+    pub watched: expiries::Watched,
     pub tracking: tracking::Tracking,
     pub slots: slots::Group,
     /// The server is a plain replica of another one: see `admin/import.rs`.
@@ -159,6 +161,7 @@ impl Serving {
             module_writes: Default::default(),
             long_replies: Default::default(),
             readers: Default::default(),
+            watched: Default::default(),
             tracking: Default::default(),
             slots: Default::default(),
             is_importing: Default::default(),

@@ -10,13 +10,16 @@ use redisraft_node::replication::causes;
 
 /// Starts to report each expiry and eviction to the capture. To see a field expire takes a callback for every write to
 /// a hash or a set, so those events are watched only once notifications are on, or a field may have a time to live.
+/// The generic events tell when a watched key gets a time to live.
 pub fn watch(state: &'static Serving) {
     let classes = match notifications::are_on() || state.quirks.has_field_expiry.get() {
         true if state.table.borrow().has("spexpireat") => "xehs",
         true => "xeh",
         false => "xe",
     };
-    notifications::observe(classes, move |notification @ &Notification { database, event, key }| {
+    let classes = [classes, if state.watched.needs_events() { "g" } else { "" }].concat();
+    notifications::observe(&classes, move |notification @ &Notification { database, event, key }| {
+        state.watched.on_event(notification);
         // Leave out implicit deletions in a restore's scratch database, which a gateway would otherwise announce. The
         // capture itself hides those of moves.
         let is_staged = || database != 0 && notifications::is_hidden(notification);

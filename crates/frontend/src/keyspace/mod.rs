@@ -4,6 +4,7 @@
 //! `src/redis/admin/this_server.rs` implements them for a real server, and the simulator has its own.
 
 pub mod dump;
+pub mod expiries;
 pub mod key_states;
 mod scan;
 

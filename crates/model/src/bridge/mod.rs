@@ -387,6 +387,8 @@ pub enum ToMain {
         answer: Answer,
     },
     Changes(changes::Call, changes::ChangesOutcome),
+    /// A member has watchers with these clues, and takes this node for the leader.
+    Watched(Vec<crate::effects::sieve::Clue>),
     /// For the subscribers of a gateway. A member is only told of gaps.
     Heard(Vec<crate::tap::Heard>),
     /// The caches of a gateway have heard of all writes that were committed before this barrier.

@@ -87,6 +87,9 @@ kinds! {
         Ask = 80 since 4,
         Index = 81 since 4,
     }
+    Watched {
+        Clues = 88 since 5,
+    }
     Comparison {
         Compare = 96 since 4,
         Digest = 97 since 4,

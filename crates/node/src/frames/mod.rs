@@ -21,6 +21,7 @@ mod sharing;
 mod slices;
 mod snapshot;
 mod timings;
+mod watched;
 
 use bytes::Bytes;
 pub use comparison::ComparisonFrame;
@@ -36,6 +37,7 @@ pub use read::{ReadFrame, ReadRequest};
 use redisraft_consensus::Message;
 use redisraft_consensus::limits::MAX_ENTRIES_PER_MESSAGE;
 use redisraft_model::cluster::members::MembersError;
+use redisraft_model::effects::sieve::Clue;
 use redisraft_storage::log::Entry;
 pub use rollback::RollbackFrame;
 pub use rotation::{PublicKey, RotationFrame, Sealed, SecretNames};
@@ -58,6 +60,8 @@ pub enum Frame {
     Snapshot(SnapshotFrame),
     /// A read on a follower.
     Read(ReadFrame),
+    /// What the watchers of a follower look for.
+    Watched(Vec<Clue>),
     /// A change or the comparison of users and settings.
     Sharing(SharingFrame),
     /// The comparison of datasets.
@@ -84,6 +88,7 @@ impl Frame {
             Frame::Membership(frame) => membership::encode(frame),
             Frame::Snapshot(frame) => snapshot::encode(frame),
             Frame::Read(frame) => read::encode(frame),
+            Frame::Watched(clues) => watched::encode(clues),
             Frame::Sharing(frame) => sharing::encode(frame),
             Frame::Comparison(frame) => comparison::encode(frame),
             Frame::Slices(frame) => slices::encode(frame),
@@ -108,6 +113,7 @@ impl Frame {
             Family::Membership => membership::decode(kind, header, payload.bytes).map(Frame::Membership),
             Family::Snapshot => snapshot::decode(kind, header, payload.bytes).map(Frame::Snapshot),
             Family::Read => read::decode(kind, header, payload.bytes).map(Frame::Read),
+            Family::Watched => watched::decode(kind, header, payload.bytes).map(Frame::Watched),
             Family::Comparison => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
             Family::Slices => slices::decode(kind, header, payload.bytes).map(Frame::Slices),
             Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),

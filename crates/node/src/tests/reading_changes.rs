@@ -146,3 +146,23 @@ fn an_erasure_ends_the_calls_that_wait_behind_its_entries_and_waits_briefly_for_
         [4, u64::MAX]
     );
 }
+
+#[test]
+fn each_leader_is_told_what_the_watchers_look_for_again_and_again_until_they_are_gone() {
+    let mut follower = watched_follower();
+    let told = |follower: &mut Driven| {
+        follower
+            .take_sent(|to, frame| matches!(frame, Frame::Watched(it) if it[0].bytes == b"w").then_some(to))
+    };
+    assert_eq!(told(&mut follower), [2]);
+    follower.append(3, 3, (3, 2), &[], 3);
+    assert_eq!(told(&mut follower), [3]);
+    for (seconds, expected) in [(5, &[3][..]), (1, &[]), (4, &[3]), (0, &[]), (10, &[])] {
+        if seconds == 0 {
+            follower.node.readers.forget(7);
+        }
+        follower.world.now_us += seconds * 1_000_000;
+        follower.append(3, 3, (3, 2), &[], 3);
+        assert_eq!(told(&mut follower), expected);
+    }
+}

@@ -17,9 +17,10 @@ use super::places::Places;
 use super::studies::{ENTRY_BYTES, Parts, Studies, Work};
 use crate::{Fatal, World};
 use bytes::Bytes;
-use redisraft_consensus::Index;
+use redisraft_consensus::{Index, NodeId, Term};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::bridge::changes::{Call, ChangesOutcome, Question, Wanted};
+use redisraft_model::effects::sieve::Clue;
 use redisraft_model::records::origin;
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_storage::log::{Entry, LogError};
@@ -179,6 +180,11 @@ impl Readers {
         let Findings { filters, effects } = &self.findings;
         // The filter of a parked call is among the filters.
         !(self.active.is_empty() && filters.is_empty() && effects.is_empty()) || self.due_us.is_some()
+    }
+
+    /// See [`Filters::take_untold`].
+    pub(super) fn take_untold(&mut self, leader: Option<(Term, NodeId)>) -> Vec<Clue> {
+        self.findings.filters.take_untold(leader)
     }
 
     fn activate(&mut self, woken: Vec<Woken>) {

@@ -12,7 +12,7 @@ use super::key_changes;
 use super::log_view::LogView;
 use super::studies::{Parts, Studied, Studies, Work};
 use crate::World;
-use redisraft_consensus::Index;
+use redisraft_consensus::{Index, NodeId, Term};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::bridge::changes::{Changes, Filter, Selection, ShownCommand};
 use redisraft_model::effects::sieve::{ANY_CLUE, Clue, ClueId, Sieve};
@@ -47,6 +47,10 @@ pub(super) struct Sought {
 }
 
 impl Sought {
+    fn plain_clues(&self) -> impl Iterator<Item = Clue> {
+        self.clues.iter().map(|(_, clue)| clue.clone())
+    }
+
     pub fn newest_clue(&self) -> ClueId {
         self.clues.iter().map(|(id, _)| *id).max().unwrap_or(ANY_CLUE)
     }
@@ -94,6 +98,9 @@ pub(super) struct Filters {
     order: VecDeque<(Arc<Filter>, u64)>,
     last_id: u64,
     sieve: Sieve,
+    /// The clues that the leader is yet to be told of, and the leader that was told last.
+    untold: Vec<Clue>,
+    told: Option<(Term, NodeId)>,
     studies: Studies<KEPT_BYTES, Arc<Changes>, Notes>,
 }
 
@@ -127,9 +134,19 @@ impl Filters {
             self.choose_clues(&filter).into_iter().map(|clue| (self.sieve.add(&clue), clue)).collect();
         self.last_id += 1;
         let sought = Arc::new(Sought { id: self.last_id, filter: Arc::new(filter), clues });
+        self.untold.extend(sought.plain_clues());
         self.known.insert(sought.filter.clone(), (sought.clone(), now_us));
         self.order.push_back((sought.filter.clone(), now_us));
         sought
+    }
+
+    /// The clues to tell `leader` of, which ends the times to live of their keys. Each is named when it is new, when the
+    /// leader is, and again every few seconds, because a frame may be lost.
+    pub fn take_untold(&mut self, leader: Option<(Term, NodeId)>) -> Vec<Clue> {
+        if leader.is_some() && std::mem::replace(&mut self.told, leader) != leader {
+            self.untold = self.known.values().flat_map(|(sought, _)| sought.plain_clues()).collect();
+        }
+        std::mem::take(&mut self.untold)
     }
 
     /// Prefers a clue that few other filters have. A key with the start that `user:*:a` and `user:*:b` share would have
@@ -154,13 +171,14 @@ impl Filters {
         for _ in 0..self.order.len().min(MAX_TIDIED) {
             let is_full = self.order.len() > MAX_LINGERING;
             let is_due = |(_, since_us): &mut (_, u64)| is_full || now_us >= *since_us + LINGER_US;
-            let Some((filter, _)) = self.order.pop_front_if(is_due) else { return };
+            let Some((filter, since_us)) = self.order.pop_front_if(is_due) else { return };
             let (sought, used_us) = self.known.get_mut(&filter).expect("it is in the order");
             let is_held = Arc::strong_count(sought) > 1;
             if is_held {
                 *used_us = now_us;
             }
             if is_held || !is_full && now_us < *used_us + LINGER_US {
+                self.untold.extend(sought.plain_clues().filter(|_| now_us >= since_us + LINGER_US));
                 self.order.push_back((filter, now_us));
             } else {
                 sought.clues.iter().for_each(|(_, clue)| self.sieve.remove(clue));

@@ -30,6 +30,7 @@ pub(super) mod taps;
 pub(super) mod watches;
 mod writes;
 
+use crate::frames::Frame;
 use crate::{Fatal, Node, World};
 use log_view::{LogView, MAX_TIMESTAMP_DISTANCE};
 use redisraft_consensus::{Index, NodeId, Position, Role};
@@ -37,6 +38,7 @@ use redisraft_model::bridge::backups::BackupRequest;
 use redisraft_model::bridge::changes::{Call, Question};
 use redisraft_model::bridge::replicas::{Base, Chunk};
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
+use redisraft_model::effects::sieve::Clue;
 use redisraft_model::records::origin;
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_model::status::backups::BackupMetadata;
@@ -232,12 +234,12 @@ impl Node {
         self.readers.on_call(call, question, request, self.committed, world.now_us());
     }
 
-    pub(super) fn pump_readers<W: World>(&mut self, world: &W) -> Result<(), Fatal> {
+    pub(super) fn pump_readers<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         if !self.readers.has_work() {
             return Ok(());
         }
         let view = changes::View {
-            log: LogView::new(&self.raft, world),
+            log: LogView::new(&self.raft, &*world),
             now_us: world.now_us(),
             committed: self.committed,
             hears_leader: self.current_index().is_some(),
@@ -250,7 +252,20 @@ impl Node {
         for (call, outcome) in self.readers.turn(&view)? {
             world.bridge().tell_main(ToMain::Changes(call, outcome));
         }
+        let leader = self.raft.leader();
+        let clues = self.readers.take_untold(leader.map(|id| (self.raft.term(), id)));
+        if let Some(leader) = leader.filter(|_| !clues.is_empty()) {
+            tell_clues(world, (leader != self.id).then_some(leader), clues);
+        }
         Ok(())
+    }
+}
+
+/// Tells the server of `leader`, or else this node's own, what watchers look for.
+pub(super) fn tell_clues<W: World>(world: &mut W, leader: Option<NodeId>, clues: Vec<Clue>) {
+    match leader {
+        Some(leader) => world.send(leader, Frame::Watched(clues)),
+        None => world.bridge().tell_main(ToMain::Watched(clues)),
     }
 }
 

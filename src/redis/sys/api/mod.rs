@@ -16,6 +16,7 @@ pub mod client_list;
 mod clients;
 mod context;
 pub mod evictions;
+pub mod expiry;
 pub mod fork;
 pub mod info;
 pub(super) mod lock;

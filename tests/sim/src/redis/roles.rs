@@ -63,6 +63,7 @@ impl Server {
             ToMain::Heard(heard) => self.hear(heard, turn),
             ToMain::Tickets(_) => {} // no simulated client has a password
             ToMain::BarrierPassed(_) => unreachable!("no simulated client tracks keys"),
+            ToMain::Watched(_) => unreachable!("no simulated client sends RAFT.WATCH"),
             ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);
