@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::gateway::{forwarding, ready, setup};
 use cluster::{
     CALM, Cluster, Connection, Fault, Options, Value, is_native, require, seconds, serial, wait_for,
 };
@@ -111,6 +112,37 @@ fn a_client_is_told_of_the_same_keys_as_on_the_leader() {
         };
         assert!(!is_checked || (0..5).any(is_same), "{mode}");
     }
+}
+
+#[test]
+fn cache_at_a_gateway_hears_of_the_keys_that_a_script_has_read_without_declaring_them() {
+    let _serial = serial(seconds(120));
+    let cluster = forwarding(Options { size: 1, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()));
+    let (mut cache, mut writer) = (gateway.connect(), gateway.connect());
+    assert!(writer.run("MSET pointer price price 5").is_ok());
+    cache.run("HELLO 3");
+    assert!(cache.run("CLIENT TRACKING on").is_ok());
+    let follow = "return(redis.call([[GET]],redis.call([[GET]],KEYS[1]))) 1 pointer";
+    let many = "for i=1,9000 do redis.call('GET','other:'..i) end";
+    for lines in [
+        format!("EVAL_RO {follow}"),
+        format!("EVAL {follow}"),
+        format!("RAFT.ONCE c 1 EVAL {follow}"),
+        format!("MULTI;EVAL_RO {follow};PING;EXEC"),
+    ] {
+        // A gateway that a loaded machine holds up for a second invalidates all keys.
+        wait_for(&lines, seconds(30), || {
+            let seen = transcript(&mut cache, &lines.replace(" c 1 ", &format!(" c {} ", writer.run("INCR n").integer())));
+            assert!(writer.run("SET price 5").is_ok());
+            let seen = seen + ", " + &transcript(&mut cache, "PING");
+            let seen: Vec<&str> = seen.split(", ").collect();
+            assert!(seen.contains(&"5") || seen.contains(&"5 PONG"), "{lines}: {seen:?}");
+            seen.iter().filter(|it| it.starts_with("invalidate")).eq(&["invalidate price"])
+        });
+    }
+    let seen = transcript(&mut cache, &format!("EVAL_RO \"{many}\" 0"));
+    assert!(seen.contains("invalidate") && !seen.contains("other:"), "all keys are dropped: {seen}");
 }
 
 #[test]

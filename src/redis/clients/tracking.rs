@@ -2,7 +2,8 @@
 
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx, Str, client_list, timers};
-use crate::redis::sys::internals::{placeholder, symbols, tracking};
+use crate::redis::sys::callbacks::filter::Filtered;
+use crate::redis::sys::internals::{placeholder, sender, symbols, tracking};
 use crate::redis::sys::output;
 use redisraft_frontend::clients::client_list::Client;
 use redisraft_frontend::clients::tracking::late_invalidations::{self, LateInvalidations, PERIOD_US};
@@ -43,9 +44,21 @@ pub fn note_read(ctx: &Ctx, state: &Serving, command: &[&Str]) {
     }
 }
 
+/// Shows forwarding a command that a script may have sent, because the script's client may have a cache at another server.
+pub fn note_read_of_script(state: &Serving, command: &Filtered) {
+    // Redis 7.0 takes the commands of a script for those of its client.
+    if state.context.runs_script() && (command.sender().is_none() || !sender::are_shown()) {
+        let words = command.words();
+        if reads_keys(words[0].bytes(), state.look_up(&words).class) {
+            let keys = || state.context.keys(&words).into_iter().map(Str::bytes).collect();
+            state.forwarding.nodes.note_read(sender::current(), keys);
+        }
+    }
+}
+
 impl Tracking {
-    /// The client gets a reply for which its output had no place reserved, so an invalidation may be before it.
-    pub fn note_late_reply(&self, client: u64) {
+    /// The client gets a reply whose invalidation it may miss.
+    pub fn invalidate_all(&self, client: u64) {
         if api::is_tracking(client) {
             self.flushes.borrow_mut().ask();
         }

@@ -4,7 +4,7 @@ use super::rewrite::{ignore, refuse};
 use super::stages::{is_tag, refuse_debugged, screen, take_tag};
 use super::{Filter, facts, mirror, slots};
 use crate::redis::clients::slots::inside;
-use crate::redis::clients::{Serving, effect, forwarding, lone_multi};
+use crate::redis::clients::{Serving, effect, forwarding, lone_multi, tracking};
 use crate::redis::sys::api::{self};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::{self, Client};
@@ -29,6 +29,9 @@ pub fn see_all(filter: &Filter, command: &mut Filtered) {
 fn examine(filter: &Filter, command: &mut Filtered) {
     let (state, (seen, is_plain)) = (filter.serving, filter.seen.take());
     let was_seen = seen == command.identity();
+    if state.forwarding.nodes.makes_trailers() && command.count() > 1 {
+        tracking::note_read_of_script(state, command);
+    }
     if was_seen && is_plain || command.count() == 0 {
         return; // a command of the log, or a plain one whose whole name `run` has found in the table
     }

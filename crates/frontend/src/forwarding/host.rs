@@ -99,8 +99,8 @@ pub enum Effect<'a, H: Handles> {
     Append(u64, &'a [u8]),
     /// Unblocks a client without a reply.
     Unblock(H::Blocked),
-    /// The client has had to wait for a reply, although its command does not wait for keys.
-    NoteLateReply(u64),
+    /// If the client has a cache, all caches are told to drop all keys at the end of the turn.
+    InvalidateAll(u64),
     /// This node's server tells the client when the key changes.
     Track(u64, &'a [u8]),
     /// The client is told to drop the key from its cache.

@@ -6,7 +6,7 @@
 //! | `sender/` | the node that forwards |
 //! | `leader/` | the node that executes |
 //! | `local_transactions.rs` | the transactions of a leader's own clients, which pass to the sender at a hand-over |
-//! | `host.rs`, `command.rs`, `output_copies.rs` | types that both sides use |
+//! | `host.rs`, `command.rs`, `output_copies.rs`, `script_reads.rs` | types that both sides use |
 //!
 //! The filter asks [`Forwarding::continues_burst`] and [`Forwarding::claim`]. `RAFT <command>` asks
 //! [`Forwarding::accept_in_burst`] and [`Forwarding::run`] first, and [`Forwarding::redirect`] before it answers `-MOVED`.
@@ -38,6 +38,7 @@ mod host;
 mod leader;
 mod local_transactions;
 mod output_copies;
+mod script_reads;
 mod sender;
 #[cfg(test)]
 mod tests;

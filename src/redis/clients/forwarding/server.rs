@@ -146,7 +146,7 @@ impl Host<Real> for Server<'_> {
             Effect::ResumeReading(id) => timers::next_turn(move || _ = output::with_client(id, Gate::unpin)),
             Effect::Append(id, reply) => placeholder::append_reply(id, reply),
             Effect::Unblock(blocked) => blocked.release(),
-            Effect::NoteLateReply(id) => state.tracking.note_late_reply(id),
+            Effect::InvalidateAll(id) => state.tracking.invalidate_all(id),
             Effect::Track(id, key) => tracking::remember(state, id, key),
             Effect::Invalidate(id, key) => internals::tracking::invalidate(id, key),
             Effect::Select(id, database) => symbols::select_database(id, database),

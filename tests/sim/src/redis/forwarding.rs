@@ -364,7 +364,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
                 unreachable!("all commands and replies are short")
             }
             // These servers have no signals, users, tracking or cache of scripts, and run no script while they follow.
-            Effect::NoteLateReply(_)
+            Effect::InvalidateAll(_)
             | Effect::Track(..)
             | Effect::Invalidate(..)
             | Effect::LoadScript(_)

@@ -5,6 +5,7 @@
 //! * The keys of a forwarded read enter this server's table when the place of its reply is reserved. A write that this server has
 //!   executed before is committed, so the read sees it. A later one is invalidated after the reply. A reply without such a
 //!   place is followed by the invalidation of its keys.
+//! * The leader names the keys that a forwarded script has read: see `frontend/forwarding/script_reads.rs`.
 //! * The reply to a forwarded write waits until this server has executed it: see
 //!   `frontend/forwarding/sender/catch_up.rs`.
 //! * A node that does not get the log in time has nothing to tell. It invalidates all keys instead, again and again.
@@ -201,7 +202,7 @@ pub struct Flushes {
 }
 
 impl Flushes {
-    /// An invalidation may have overtaken the reply that it is about.
+    /// A cache may miss the invalidation of a reply.
     pub fn ask(&mut self) {
         self.is_asked = true;
     }

@@ -45,6 +45,7 @@ impl Connection {
     /// The last command has ended.
     pub(super) fn delimit<H: Handles>(&mut self, host: &mut impl Host<H>, client: u64) {
         if std::mem::take(&mut self.progress) != Progress::Delimited {
+            self.send_trailer(host, client);
             self.send_delimiter(host, client);
         }
     }

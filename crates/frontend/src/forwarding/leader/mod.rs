@@ -6,10 +6,12 @@
 mod delimiters;
 mod oversized;
 mod receipts;
+mod trailers;
 
 use super::HAND_OVER;
 use super::command::{Word, is_for_scripts, is_queued_local, is_wrapped, may_write, stream_ids};
 use super::host::{Effect, Fact, Handles, Host};
+use super::script_reads::Reads;
 use crate::command_table::Class;
 use crate::gate::{Admits, Client};
 pub use delimiters::Arrival;
@@ -84,6 +86,8 @@ struct Connection {
     is_repeated: bool,
     /// See [`LastWrite::has_too_many_words`].
     has_too_many_words: bool,
+    /// Present if the sender has asked for the keys that the present script or transaction reads.
+    reads: Option<Box<Reads>>,
 }
 
 impl Connection {
@@ -135,6 +139,7 @@ pub struct Nodes {
     /// The connections whose last commands may have ended without a delimiter.
     polled: RefCell<Vec<u64>>,
     last_write: Cell<Option<LastWrite>>,
+    has_made_trailers: Cell<bool>,
 }
 
 impl Nodes {
@@ -314,6 +319,7 @@ impl Nodes {
         (name, word): (&[u8], impl Fn(usize) -> Option<&'w [u8]>),
         class: Class,
     ) {
+        self.begin_trailer(connection, name);
         let is_counted = !connection.is_stopped() && !connection.is_repeated && !is_wrapped(name);
         let Some(issuer) = connection.issuer.as_mut().filter(|_| is_counted) else { return };
         connection.has_too_many_words = connection.has_too_many_words && host.is(Fact::IsQueuing(client));

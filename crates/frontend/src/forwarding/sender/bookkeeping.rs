@@ -9,8 +9,10 @@ use super::wait::Wait;
 use crate::clients::tracking::reads_keys;
 use crate::command_table::Class;
 use crate::forwarding::host::{Effect, Fact, Handles, Host};
+use crate::forwarding::script_reads;
 use redisraft_net::Harm;
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 struct Message {
     /// The position of the command in its transaction.
@@ -36,6 +38,8 @@ pub struct Bookkeeping {
 struct Details {
     /// The keys that the client may cache.
     tracked: Vec<Vec<u8>>,
+    /// The client may also cache the keys that a script reads without declaring them.
+    awaits_trailer: bool,
     messages: Vec<Message>,
     /// The scripts that the command names by their hashes.
     named: Vec<Script>,
@@ -61,6 +65,7 @@ impl Bookkeeping {
         };
         if reads_keys(words[0], class) && host.is(Fact::Caches(client)) {
             bookkeeping.details().tracked = host.keys(words);
+            bookkeeping.details().awaits_trailer = script_reads::asks(words[0]);
         }
         if class == Class::Publish && host.is(Fact::Proxies) {
             let is_sharded = words[0].eq_ignore_ascii_case(b"spublish");
@@ -116,6 +121,7 @@ impl Bookkeeping {
         self.publishes |= std::mem::take(&mut queued.publishes);
         let Some(queued) = &mut queued.details else { return };
         self.details().tracked.append(&mut queued.tracked);
+        self.details().awaits_trailer |= std::mem::take(&mut queued.awaits_trailer);
         let placed = |message| Message { position: Some(position), subscribers: 0, ..message };
         self.details().messages.extend(queued.messages.drain(..).map(placed));
     }
@@ -216,8 +222,19 @@ impl Bookkeeping {
 
     /// Called when the client has its reply. The keys are tracked again, because `REDIRECT` may have delivered an
     /// invalidation earlier.
-    pub fn conclude<H: Handles>(&self, host: &mut impl Host<H>, client: u64) {
+    ///
+    /// `read` are the keys in the reply's trailer. One that the command has not named may have changed since the script
+    /// has read it, while nothing tracked it. So the client is told to drop that key.
+    pub fn conclude<H: Handles>(&self, host: &mut impl Host<H>, client: u64, read: Option<Vec<&[u8]>>) {
         let effect = if self.is_late { Effect::Invalidate } else { Effect::Track };
         self.tracked().iter().for_each(|key| host.carry_out(effect(client, key)));
+        if !self.details.as_ref().is_some_and(|details| details.awaits_trailer) {
+            return;
+        }
+        let Some(read) = read else { return host.carry_out(Effect::InvalidateAll(client)) };
+        let named: HashSet<&[u8]> = self.tracked().iter().map(Vec::as_slice).collect();
+        for key in read.into_iter().filter(|key| !named.contains(key)) {
+            host.carry_out(Effect::Invalidate(client, key));
+        }
     }
 }

@@ -14,6 +14,7 @@ use crate::command_table::Class;
 use crate::dispatch::unblock::Reason;
 use crate::forwarding::command::{Encoder, SPOILER, encode, may_write};
 use crate::forwarding::host::{Call, Disconnect, Effect, Fact, Handles, Host, is_on};
+use crate::forwarding::script_reads;
 use bytes::Bytes;
 use redisraft_consensus::Term;
 use redisraft_model::replies::errors::moved;
@@ -205,6 +206,13 @@ impl<H: Handles> Client<H> {
     ) -> Result<Option<H::User>, String> {
         let (mut words, class) = (call.words(), call.known.class);
         selections::keep_in_range(host, &mut words);
+        let caches_script = host.is(Fact::HasTrackers)
+            && script_reads::runs_script(call.word)
+            && host.is(Fact::Caches(self.id));
+        let asking = caches_script.then(|| script_reads::asking(words[0]));
+        if let Some(name) = &asking {
+            words[0] = name;
+        }
         let is_only_message = class == Class::Publish && !self.pipeline.transaction.is_open() && !is_on(host);
         let forwarded_session = if is_only_message {
             publisher(host, || host.forwarded_session().user)
@@ -325,7 +333,7 @@ impl<H: Handles> Client<H> {
         self.interruption().into_iter().for_each(|interruption| interruption.has_ended_wait.set(true));
         (self.losses, self.cuts) = (0, 0);
         self.restart_wait(host);
-        self.answer(host, reply)
+        self.answer(host, reply, None)
     }
 
     /// Returns the bookkeeping that goes with the reply to the next command.
@@ -442,27 +450,30 @@ impl<H: Handles> Client<H> {
         &mut self,
         host: &mut impl Host<H>,
         scripts: &mut ScriptCache,
-        reply: &[u8],
+        answer: &[u8],
     ) -> Result<(), Disconnect> {
+        let (reply, read) = script_reads::split(answer);
         let first = self.pipeline.first().expect("a reply has a command");
         first.bookkeeping.selections().map_or(Ok(()), |selections| selections.apply(host, self.id, reply))?;
         let reply = first.bookkeeping.read(host, scripts, (self.node, self.term), reply);
         if !matches!(first.place, ReplyPlace::Hidden) {
             (self.losses, self.cuts) = (0, 0);
         }
-        self.answer(host, &reply)
+        self.answer(host, &reply, read)
     }
 
-    fn answer(&mut self, host: &mut impl Host<H>, reply: &[u8]) -> Result<(), Disconnect> {
+    /// `read`: see [`Bookkeeping::conclude`].
+    fn answer(&mut self, host: &mut impl Host<H>, reply: &[u8], read: Option<Vec<&[u8]>>) -> Result<(), Disconnect> {
         let first = self.pipeline.commands().next().expect("a reply has a command");
         let (waits_for_key, bookkeeping) =
             (first.verb == Verb::Block, std::mem::take(&mut first.bookkeeping));
         let (place, reply) = self.pipeline.answer(reply)?;
         if matches!(place, ReplyPlace::Blocked(_) | ReplyPlace::Parked) && !waits_for_key {
-            host.carry_out(Effect::NoteLateReply(self.id));
+            // The reply has no place in the output, so an invalidation may be before it.
+            host.carry_out(Effect::InvalidateAll(self.id));
         }
         self.fill(host, place, reply);
-        bookkeeping.conclude(host, self.id);
+        bookkeeping.conclude(host, self.id, read);
         Ok(())
     }
 
@@ -530,7 +541,7 @@ impl<H: Handles> Client<H> {
         // The leader is of a release that takes no messages: only the subscribers of this node get it.
         let words = first.words();
         match (!words.is_empty()).then(|| host.publish_here(&words)).flatten() {
-            Some(receivers) => self.answer(host, format!(":{receivers}\r\n").as_bytes()),
+            Some(receivers) => self.answer(host, format!(":{receivers}\r\n").as_bytes(), None),
             None => self.refuse(host, refusal),
         }
     }

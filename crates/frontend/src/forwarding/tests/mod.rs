@@ -147,6 +147,7 @@ impl Host<Server> for Server {
             Effect::Append(id, reply) => self.output.push((id, reply.to_vec())),
             Effect::Track(id, key) => self.output.push((id, [b"track ", key, b";"].concat())),
             Effect::Invalidate(id, key) => self.output.push((id, [b"drop ", key, b";"].concat())),
+            Effect::InvalidateAll(id) if self.tracks => self.output.push((id, b"drop all;".to_vec())),
             Effect::CutOff(_) | Effect::DisconnectLater(_) => self.is_cut_off = true,
             _ => {}
         }
@@ -499,6 +500,15 @@ fn a_key_is_tracked_from_the_place_of_its_value_on() {
     let mut server = tracking(&["XREAD s"]);
     server.report(replies(&["value;"]));
     assert_eq!(server.output(), "value;drop s;");
+}
+
+#[test]
+fn cache_drops_all_keys_if_the_leader_does_not_name_the_reads_of_a_script() {
+    let mut server = tracking(&["EVAL x 0"]);
+    server.report(replies(&["value;"]));
+    server.barriers.1 = 1;
+    server.pass(Duration::ZERO);
+    assert!(server.output().contains("drop all;"));
 }
 
 #[test]
