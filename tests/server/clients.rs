@@ -357,33 +357,31 @@ fn messages_are_not_delivered_again_when_a_node_comes_back() {
     assert_eq!(subscriber.receive().expect("a message").text(), "message channel new");
 }
 
-/// Valkey 8.1 lets no module block a client that has subscribed: it is answered as in a transaction, where nothing waits.
+/// Valkey by itself lets no module block a client that has subscribed.
 #[test]
-fn subscribers_that_go_on_with_commands_harm_nobody() {
+fn subscriber_waits_for_a_job_and_for_a_read_at_a_follower_like_any_client() {
     let _serial = serial(seconds(90));
-    let mut cluster = Cluster::start_calm(3);
+    let mut cluster = Cluster::start_calm(2);
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    assert!(cluster.client().run("SET x 1").is_ok());
-    let lines = |node: usize, commands: &str| {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.port(node))).expect("connected");
-        stream.set_read_timeout(Some(seconds(20))).expect("a timeout");
-        stream
-            .write_all(format!("HELLO 3\r\nSUBSCRIBE c\r\n{commands}\r\nQUIT\r\n").as_bytes())
-            .expect("sent");
-        let mut answers = String::new();
-        stream.read_to_string(&mut answers).expect("answers up to that of QUIT");
-        answers
-    };
-    for (node, commands) in
-        [(follower, "READONLY\r\nGET x"), (leader, "BLPOP nothing 0.1\r\nRAFT.DEBUG COMPACT\r\nGET x")]
-    {
-        let answers = lines(node, commands);
-        assert!(
-            answers.ends_with("+OK\r\n") && (answers.contains("$1\r\n1\r\n") || answers.contains("-MOVED")),
-            "{answers}"
-        );
-    }
-    assert_eq!(cluster.running(), [0, 1, 2]);
+    let mut admin = cluster.connect(leader);
+    assert!(admin.run("SET x 1").is_ok() && admin.run("CONFIG SET raft.follower-proxy yes").is_ok());
+    let [mut worker, mut reader] = [leader, follower].map(|node| {
+        let mut connection = cluster.connect(node);
+        connection.run("HELLO 3");
+        assert_eq!(connection.run("SUBSCRIBE control").text(), "subscribe control 1");
+        connection
+    });
+    cluster.wait_converged();
+    assert!(reader.run("READONLY").is_ok());
+    assert_eq!(reader.run("GET x").text(), "1");
+
+    worker.send(&["BLPOP", "jobs", "0"]).expect("sent");
+    wait_for("the pop", seconds(10), || admin.run("INFO clients").text().contains("blocked_clients:1"));
+    admin.run("PUBLISH control hello");
+    assert_eq!(worker.receive().expect("the message").text(), "message control hello");
+    admin.run("RPUSH jobs job");
+    assert_eq!(worker.receive().expect("the job").text(), "jobs job");
+    assert!(admin.run("CLIENT LIST TYPE pubsub").text().contains("sub=1"), "it is still a subscriber");
 }
 
 /// The server lets a client go at the end of the turn in which it was served.

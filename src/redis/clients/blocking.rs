@@ -258,9 +258,7 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64, ha
         (Duration::from_micros(clock::now_us()), output::with_gate(|gate| gate.confirm_open_batch()))
     });
     if !blocked::on_keys(ctx, &keys, timeout_ms, Attempt { state, words, client, span, number, first_try }) {
-        // Valkey 8.1 does not block a subscribed client. Answer at once, as in a transaction.
-        try_now(ctx, state, texts, OnNothing::Answer);
-        return Done;
+        return ctx.reply_error("ERR the server does not let this connection wait: use another connection");
     }
     state.blocking.clients.borrow_mut().insert(client, Waiting { number, polled, span, served: false });
     // With the note, a forwarding node can end an `XREAD` at its deadline even if this leader crashes.

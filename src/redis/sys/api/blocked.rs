@@ -5,6 +5,7 @@
 //! would be unblocked twice.
 
 use super::{Ctx, Done, ERR, Locked, OK, Str, lock};
+use crate::redis::sys::internals::client_flags;
 use redis_module::raw::{RedisModuleBlockedClient, RedisModuleCtx, RedisModuleString};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell, RefMut};
@@ -42,16 +43,30 @@ pub fn are_waking() -> bool {
     table().waking > 0
 }
 
+/// Many releases of Valkey since 8.1 refuse to block a subscriber for a module, although their own commands block one.
+///
+/// # Safety
+/// `block` only blocks the client of `ctx`, and returns null if the server refuses.
+unsafe fn even_a_subscriber(
+    ctx: &Ctx,
+    block: impl Fn() -> *mut RedisModuleBlockedClient,
+) -> *mut RedisModuleBlockedClient {
+    match block() {
+        refused if refused.is_null() => client_flags::as_if_unsubscribed(ctx.client_id(), block).unwrap_or(refused),
+        blocked => blocked,
+    }
+}
+
 impl Blocked {
-    /// Blocks the calling client. Returns `None` if the server refuses, as Valkey 8.1 does for a subscriber.
+    /// Blocks the calling client. Returns `None` if the server refuses.
     pub fn new(ctx: &Ctx) -> Option<Blocked> {
         if !ctx.can_block() {
             return None;
         }
         // SAFETY: the callbacks take the private data that `unblock` gives.
         let pointer = unsafe {
-            let pointer =
-                api!(RedisModule_BlockClient)(ctx.pointer(), Some(resume), None, Some(finish), 0).as_mut()?;
+            let block = || api!(RedisModule_BlockClient)(ctx.pointer(), Some(resume), None, Some(finish), 0);
+            let pointer = even_a_subscriber(ctx, block).as_mut()?;
             api!(RedisModule_SetDisconnectCallback)(pointer, Some(disconnected));
             pointer as *mut _
         };
@@ -201,16 +216,9 @@ pub fn on_keys<W: WaitsForKeys + 'static>(ctx: &Ctx, keys: &[&Str], timeout_ms: 
     // SAFETY: the server takes references to the keys. It frees the private data once, unless it refuses.
     unsafe {
         let block = api!(RedisModule_BlockClientOnKeys);
-        let blocked = block(
-            ctx.pointer(),
-            Some(ready::<W>),
-            Some(timed_out::<W>),
-            Some(free::<W>),
-            timeout_ms,
-            keys,
-            count,
-            wait,
-        );
+        let blocked = even_a_subscriber(ctx, || {
+            block(ctx.pointer(), Some(ready::<W>), Some(timed_out::<W>), Some(free::<W>), timeout_ms, keys, count, wait)
+        });
         if blocked.is_null() {
             free::<W>(ctx.pointer(), wait);
         }

@@ -2,6 +2,7 @@
 //! costs a system call.
 
 use super::function;
+use crate::redis::sys::api;
 use crate::redis::sys::output::Client;
 use std::ffi::c_void;
 use std::sync::OnceLock;
@@ -10,6 +11,8 @@ use std::sync::OnceLock;
 const BLOCKED: u64 = 1 << 4;
 const UNBLOCKED: u64 = 1 << 7;
 const CLOSE_ASAP: u64 = 1 << 10;
+/// `CLIENT_PUBSUB`, which is checked at each use.
+const PUBSUB: u64 = 1 << 18;
 /// More 64-bit words than a `struct client` has in any server.
 const CLIENT_WORDS: usize = 1024;
 
@@ -65,6 +68,19 @@ pub(in crate::redis::sys) unsafe fn as_if_queued<T>(client: Client, work: impl F
     *word |= CLOSE_ASAP;
     let result = work();
     *word = *word & !CLOSE_ASAP | before;
+    result
+}
+
+/// Runs `work` while the client does not count as a subscriber. Returns `None` if it is none.
+///
+/// # Safety
+/// The server is running a command of the client, and `work` neither frees the client nor changes its subscriptions.
+#[cold]
+pub(in crate::redis::sys) unsafe fn as_if_unsubscribed<T>(id: u64, work: impl FnOnce() -> T) -> Option<T> {
+    let word = Client::with(id, word_of).filter(|word| **word & PUBSUB != 0 && api::is_subscribed(id))?;
+    *word &= !PUBSUB;
+    let result = (!api::is_subscribed(id)).then(work);
+    *word |= PUBSUB;
     result
 }
 
