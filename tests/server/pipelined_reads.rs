@@ -93,17 +93,35 @@ fn later_reads_of_a_pipeline_see_keys_that_the_leader_has_not_expired() {
     wait_for("a read at the follower", PATIENCE, || {
         !reader.run("GET k").is_error("") && confirmations(&cluster, follower) > 0
     });
-    // Servers before Redis 7.4 and Valkey 9 refuse `HPEXPIRE`, and keep the field.
-    pipeline(
-        &mut writer,
-        &[
-            "DEBUG SET-ACTIVE-EXPIRE 0",
-            "SET k 1",
-            "HSET h f 3",
-            "HPEXPIRE h 300 FIELDS 1 f",
-            "SET brief 2 PX 300",
-        ],
-    );
-    std::thread::sleep(millis(400));
-    assert_eq!(pipeline(&mut reader, &["GET k", "GET brief", "HGET h f", "GET k"]), ["1", "2", "3", "1"]);
+    assert!(writer.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok() && writer.run("SET k 1").is_ok());
+    // On a loaded machine the key may be overdue by the time of the read, which the leader then answers.
+    wait_for("a read just after the expiry", PATIENCE, || {
+        assert!(writer.run("SET brief 2 PX 300").is_ok());
+        std::thread::sleep(millis(400));
+        pipeline(&mut reader, &["GET k", "GET brief", "GET k"]) == ["1", "2", "1"]
+    });
+}
+
+#[test]
+fn follower_shows_no_key_that_has_long_expired_and_no_field_that_the_leader_hides() {
+    let _serial = serial(seconds(180));
+    let mut cluster = steady(Options { size: 2, ..Options::default() });
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let (mut writer, mut reader) = (cluster.connect(leader), readonly(&cluster, follower));
+    wait_for("a read at the follower", PATIENCE, || {
+        !reader.run("GET k").is_error("") && confirmations(&cluster, follower) > 0
+    });
+    pipeline(&mut writer, &["DEBUG SET-ACTIVE-EXPIRE 0", "SELECT 2", "SET session 1 PX 1", "HSET h code 3 name ann"]);
+    assert!(reader.run("SELECT 2").is_ok());
+    // Servers before Redis 7.4 and Valkey 9 refuse `HPEXPIRE`.
+    if !writer.run("HPEXPIRE h 1 FIELDS 1 code").is_error("") {
+        wait_for("the field to expire", PATIENCE, || writer.run("HGETALL h").text() == "name ann");
+        assert_eq!(pipeline(&mut reader, &["HGETALL h", "HEXISTS h code"]), ["name ann", "0"]);
+    }
+    if cluster.field(follower, "raft_server_checked") == "yes" {
+        std::thread::sleep(millis(2100));
+        assert_eq!(reader.run("EXISTS session").integer(), 0);
+    }
+    assert!(writer.run("SET later 1").is_ok());
+    assert_eq!(reader.run("GET later").text(), "1", "the feed is still in its database");
 }

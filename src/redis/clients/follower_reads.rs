@@ -3,7 +3,8 @@
 //! The client is blocked until `RAFT.READ` in the feed executes its command. The command therefore runs at one position
 //! of the log, and with the master's view of expiry: a key that has expired by this machine's clock stays visible until
 //! the leader's `DEL` arrives. Otherwise a follower whose clock is ahead could hide a key that the leader still shows
-//! to other clients.
+//! to other clients. A read whose data the leader may take for expired goes to the leader: see
+//! `frontend/dispatch/expiring_reads.rs`.
 //!
 //! Later reads of a pipeline share the confirmation of the first read: see `frontend/dispatch/pipelined_reads.rs`.
 //!
@@ -22,6 +23,7 @@ use crate::redis::sys::internals::symbols;
 use crate::redis::sys::internals::values::{Databases, Functions};
 use crate::redis::sys::output::Unread;
 use redisraft_frontend::command_table::Known;
+use redisraft_frontend::dispatch::expiring_reads::TimesToLive;
 use redisraft_frontend::dispatch::pipelined_reads::{Value, may_run_now};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::dataset::slices::Kind;
@@ -41,6 +43,7 @@ struct Pending {
     blocked: Blocked,
     unread: Unread,
     words: Vec<OwnedStr>,
+    database: i32,
     user: User,
     deadline: Instant,
 }
@@ -121,6 +124,7 @@ impl FollowerReads {
             blocked,
             unread: Unread::new(client),
             words: command.iter().map(|word| OwnedStr::new(word.bytes())).collect(),
+            database: ctx.selected_database(),
             user,
             deadline: Instant::now() + Duration::from_millis(wait_ms),
         });
@@ -128,9 +132,12 @@ impl FollowerReads {
         Some(Done)
     }
 
+    fn functions(&self, ctx: &Ctx) -> Option<&Functions> {
+        self.functions.get_or_init(|| Functions::find(ctx, self.server?).ok()).as_ref()
+    }
+
     fn may_run_now(&self, ctx: &Ctx, command: &[&Str], known: &Known) -> bool {
-        let find = || Functions::find(ctx, self.server?).ok();
-        let Some(functions) = self.functions.get_or_init(find) else { return false };
+        let Some(functions) = self.functions(ctx) else { return false };
         let (databases, database) = (Databases::new(ctx, functions), ctx.selected_database());
         let value = |key: &Str| {
             let open = databases.key(database as u32, key.bytes())?.open()?;
@@ -139,12 +146,22 @@ impl FollowerReads {
                 has_fields: matches!(open.shape().kind, Kind::Hash | Kind::Set),
             })
         };
-        let keys = match known.keys(command.len()) {
-            Some(positions) => positions.map(|at| command[at]).collect(),
-            None => ctx.keys(command),
-        };
         let fields_expire = || self.fields_expire(ctx, database);
-        may_run_now(known, self.is_between_entries.get(), keys.into_iter().map(value), fields_expire)
+        let values = keys_of(ctx, command, known).into_iter().map(value);
+        may_run_now(known, self.is_between_entries.get(), values, fields_expire)
+    }
+
+    /// Whether only the leader can tell if the data of the read has expired.
+    fn needs_leader(&self, ctx: &Ctx, database: i32, keys: &[&Str]) -> bool {
+        let Some(functions) = self.functions(ctx) else {
+            return !keys.is_empty() && self.fields_expire(ctx, database);
+        };
+        let databases = Databases::new(ctx, functions);
+        let times = |key: &&Str| {
+            let open = databases.key(database as u32, key.bytes())?.open()?;
+            Some(TimesToLive { key_ms: open.time_to_live_ms(), field_ms: open.field_time_to_live_ms() })
+        };
+        ctx.in_database(database, || keys.iter().filter_map(times).any(TimesToLive::need_leader))
     }
 
     fn fields_expire(&self, ctx: &Ctx, database: i32) -> bool {
@@ -264,8 +281,8 @@ pub fn execute_through(ctx: &Ctx, state: &'static Serving, through: u64) {
     // The feed may be closed while a slow script runs, and its client must outlive this command.
     symbols::shield(ctx.client_id(), || {
         while let Some(read) = reads.take_due(|read| read.number <= through) {
-            if is_fenced(state, &OwnedStr::borrow_all(&read.words)) {
-                read.start_over(state); // it waits at the leader
+            if is_left_to_leader(ctx, state, &read) {
+                read.start_over(state);
                 continue;
             }
             let is_served = read.blocked.attend(|ctx| execute(ctx, state, &read));
@@ -279,6 +296,21 @@ pub fn execute_through(ctx: &Ctx, state: &'static Serving, through: u64) {
     if !reads.confirmed.borrow().is_empty() {
         timers::turn_again(); // these clients are not read before the next turn
     }
+}
+
+fn keys_of<'w>(ctx: &Ctx, command: &[&'w Str], known: &Known) -> Vec<&'w Str> {
+    match known.keys(command.len()) {
+        Some(positions) => positions.map(|at| command[at]).collect(),
+        None => ctx.keys(command),
+    }
+}
+
+fn is_left_to_leader(ctx: &Ctx, state: &'static Serving, read: &Pending) -> bool {
+    let command = OwnedStr::borrow_all(&read.words);
+    // The library of a Sentinel client follows no redirection.
+    let reaches_leader = || state.clients.get(read.client).is_readonly || module_settings::current().forwards();
+    let keys = || keys_of(ctx, &command, &state.look_up(&command));
+    is_fenced(state, &command) || reaches_leader() && state.follower_reads.needs_leader(ctx, read.database, &keys())
 }
 
 fn is_fenced(state: &'static Serving, command: &[&Str]) -> bool {

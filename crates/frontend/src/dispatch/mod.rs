@@ -28,6 +28,7 @@
 //! * D6: The reply to a message waits for its commit, unless the leader's own client has sent it outside a transaction.
 
 pub mod blocking;
+pub mod expiring_reads;
 pub mod local;
 pub mod pipelined_reads;
 pub mod recording;

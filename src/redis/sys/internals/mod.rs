@@ -22,7 +22,7 @@
 //! | `idle_time.rs` | | the time of a client's last interaction |
 //! | `command_flags.rs` | `lookupCommandByCString` | the flags in `redisCommand` |
 //! | `digest.rs` | `xorObjectDigest` | `RedisModuleKey` |
-//! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `blessIsNoEvict`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of a `redisObject`, the headers of `sds`, such as `sdshdr8`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
+//! | `values.rs` | `dictFind`, `dbFind`, `dictGetVal`, `objectComputeSize`, `kvobjComputeSize`, `setTypeIsMember`, `blessIsNoEvict`, `hashTypeGetValue`, `hashTypeGetFromListpack`, `hashTypeGetFromHashTable`, `hashTypeGetMinExpire`, `setTypeGetMinExpire`, `hashTypeHasVolatileFields` | `RedisModuleKey`, `RedisModuleScanCursor`, the first word of a `redisObject`, the headers of `sds`, such as `sdshdr8`, the count of hits in `server`; on Redis 7.0 and 7.2 the table of a database, and its entries |
 //! | `module_memory.rs` | `moduleGetMemUsage` | `RedisModuleKey` |
 //! | `../output/layout.rs` | `connectionTypeTcp`, `connectionTypeUnix`, `CT_Socket`, `connTcpSocketIsClosing`, `waitForClientIO`, `pauseIOThread`, `resumeIOThread`, `readQueryFromClient`, `sendReplyToClient`, `clientHasPendingReplies`, `getClientOutputBufferMemoryUsage`, `writeToClient`, `putClientInPendingWriteQueue`, `freeClientAsync`, `ProcessingEventsWhileBlocked` | `client`, `connection`, `ConnectionType`, the replication offset in `server` |
 //! | `../output/reserved_connections.rs` | `createClient`, `clientAcceptHandler` | a client's id |

@@ -93,6 +93,16 @@ enum Fields {
     OneFunction(FindField),
 }
 
+/// How the server tells whether fields of a hash, or members of a set, expire.
+#[derive(Clone, Copy)]
+enum FieldExpiry {
+    Never,
+    /// Redis gives the first time, or [`NEVER_MS`].
+    First(unsafe extern "C" fn(Text, is_accurate: c_int) -> u64),
+    /// Valkey says only whether there is one.
+    Any(unsafe extern "C" fn(Text) -> bool),
+}
+
 pub struct Functions {
     lookup: Lookup,
     find: Find,
@@ -102,6 +112,8 @@ pub struct Functions {
     module_memory: Measure,
     is_member: unsafe extern "C" fn(Text, Sds) -> c_int,
     fields: Fields,
+    hash_expiry: FieldExpiry,
+    set_expiry: FieldExpiry,
     /// Since Redis 8.12.
     is_blessed: Option<unsafe extern "C" fn(Text) -> c_int>,
     mix_value: AddValue,
@@ -145,6 +157,15 @@ impl Functions {
                         function(c"hashTypeGetFromHashTable")?,
                     ),
                     _ => Fields::OneFunction(function(c"hashTypeGetValue")?),
+                },
+                hash_expiry: match (is_redis, [major, minor]) {
+                    (true, release) if release >= [7, 4] => FieldExpiry::First(function(c"hashTypeGetMinExpire")?),
+                    (false, [9.., _]) => FieldExpiry::Any(function(c"hashTypeHasVolatileFields")?),
+                    _ => FieldExpiry::Never,
+                },
+                set_expiry: match is_redis && [major, minor] >= [8, 12] {
+                    true => FieldExpiry::First(function(c"setTypeGetMinExpire")?),
+                    false => FieldExpiry::Never,
                 },
                 is_blessed: function(c"blessIsNoEvict").ok(),
                 mix_value: function(c"xorObjectDigest")?,
@@ -394,6 +415,25 @@ impl Open<'_> {
         let (at_ms, now_ms) =
             unsafe { (api!(RedisModule_GetAbsExpire)(self.key()), api!(RedisModule_Milliseconds)()) };
         (at_ms != i64::from(raw::REDISMODULE_NO_EXPIRE)).then(|| at_ms.saturating_sub(now_ms))
+    }
+
+    /// The same for the first field or member to expire. It is 0 if the server tells only that there is one.
+    pub fn field_time_to_live_ms(&self) -> Option<i64> {
+        let expiry = match self.kind() {
+            Kind::Hash => self.functions.hash_expiry,
+            Kind::Set => self.functions.set_expiry,
+            _ => FieldExpiry::Never,
+        };
+        // SAFETY: each function gets a value of its type, and only reads it.
+        unsafe {
+            match expiry {
+                FieldExpiry::Never => None,
+                FieldExpiry::First(first) => Some(first(self.value(), 1) as i64)
+                    .filter(|at_ms| *at_ms < NEVER_MS)
+                    .map(|at_ms| at_ms - api!(RedisModule_Milliseconds)()),
+                FieldExpiry::Any(has_any) => has_any(self.value()).then_some(0),
+            }
+        }
     }
 
     fn kind(&self) -> Kind {
