@@ -103,6 +103,9 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             );
         }
         Event::DatabasesReplaced(command) => {
+            if state.serving.gate.is_open() && !restoring::is_writing(state.admin) {
+                state.serving.flushed.keep(ctx, command);
+            }
             restoring::note_flush(state.admin);
             state.serving.watched.databases_replaced();
             audit::databases_replaced(ctx, state.admin, command);
@@ -229,6 +232,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     forwarding::end_commands(serving);
     state.admin.sharing.begin(ctx, state.admin);
     logins::ask(serving);
+    serving.flushed.write_back(ctx, serving);
     serving.pause.end_turn(ctx, &serving.gate);
     sender::learn_from_silence();
     unparsed_input::end_turn();

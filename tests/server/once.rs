@@ -77,6 +77,51 @@ fn a_full_table_refuses_new_commands_and_forgets_only_old_ones() {
 }
 
 #[test]
+fn records_outlive_a_flush_at_every_node_until_they_are_old() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(2);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut connection = cluster.connect(leader);
+    assert!(connection.run("SELECT 3").is_ok());
+    // More records than one command writes back.
+    let first: String = (1..=300).map(|sequence| format!("RAFT.ONCE c {sequence} INCR n\r\n")).collect();
+    connection.send_raw(first.as_bytes()).unwrap();
+    (1..=300).for_each(|count| assert_eq!(connection.receive().unwrap().integer(), count));
+    for flush in ["FLUSHDB", "FLUSHALL ASYNC", "EVAL redis.call('FLUSHALL') 0", "RAFT.ONCE d 1 FLUSHDB"] {
+        connection.send_raw(format!("{flush}\r\nRAFT.ONCE c 7 INCR n\r\n").as_bytes()).unwrap();
+        assert!(!connection.receive().unwrap().is_error(""), "{flush}");
+        assert_eq!(connection.receive().unwrap().integer(), 7, "{flush}");
+    }
+    assert!(cluster.connect(leader).run("FLUSHALL").is_ok());
+    cluster.wait_converged();
+    cluster.transfer(follower);
+    let mut connection = cluster.connect(follower);
+    assert!(connection.run("SELECT 3").is_ok());
+    assert_eq!(connection.run("RAFT.ONCE c 300 INCR n").integer(), 300);
+    assert_eq!(connection.run("KEYS *").text(), "__raft_once__");
+
+    assert!(connection.run("CONFIG SET raft.once-retention-ms 1").is_ok() && connection.run("FLUSHDB").is_ok());
+    assert_eq!(connection.run("DBSIZE").integer(), 0);
+}
+
+#[test]
+fn no_command_is_executed_while_its_record_could_be_evicted() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    assert!(connection.run("CONFIG SET maxmemory 1gb maxmemory-policy volatile-lru").is_ok());
+    assert_eq!(connection.run("RAFT.ONCE c 1 INCR n").integer(), 1);
+    assert!(connection.run("CONFIG SET maxmemory-policy allkeys-lru").is_ok());
+    assert_eq!(connection.run("RAFT.ONCE c 1 INCR n").integer(), 1, "a retry that is known is answered");
+    assert!(connection.run("CONFIG SET maxmemory 1").is_ok());
+    wait_for("the eviction", seconds(10), || connection.run("DBSIZE").integer() == 0);
+    assert!(connection.run("CONFIG SET maxmemory 1gb").is_ok());
+    let reply = connection.run("RAFT.ONCE c 1 INCR n");
+    assert!(reply.is_error("ERR RAFT.ONCE executes nothing while maxmemory-policy allkeys-lru"), "{reply}");
+    assert_eq!(connection.run("DBSIZE").integer(), 0);
+}
+
+#[test]
 fn a_retry_is_answered_while_memory_is_full() {
     let _serial = serial(seconds(120));
     let cluster = Cluster::start(1);

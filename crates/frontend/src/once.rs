@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A record stays until a higher sequence takes its field, or until its hash is dropped. The first hash replaces the second once
-//! it is older than the retention time, so a record outlives that time.
+//! it is older than the retention time, so a record outlives that time. The leader writes the hashes back after a flush.
 
 use crate::keyspace::{LocalRedis, Maxmemory};
 use redisraft_text::number;

@@ -97,6 +97,7 @@ pub struct Serving {
     pub readers: readers::Readers,
     pub watched: expiries::Watched,
     pub tracking: tracking::Tracking,
+    pub flushed: once::Flushed,
     pub slots: slots::Group,
     /// The server is a plain replica of another one: see `admin/import.rs`.
     pub is_importing: Cell<bool>,
@@ -163,6 +164,7 @@ impl Serving {
             readers: Default::default(),
             watched: Default::default(),
             tracking: Default::default(),
+            flushed: Default::default(),
             slots: Default::default(),
             is_importing: Default::default(),
             executing: Default::default(),

@@ -7,17 +7,71 @@
 use crate::redis::acl;
 use crate::redis::clients::{Serving, calls};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::{CallReply, Ctx, Done, How, OwnedStr, Str};
+use crate::redis::sys::api::{self, CallReply, Ctx, Done, How, OwnedStr, Str};
 use redisraft_config::removed_commands::ONCE_NEEDS;
 use redisraft_frontend::dispatch::recording::{self, Called, Missing, NO_FUNCTION, Recorded, Room};
 use redisraft_frontend::gate::Shows;
 use redisraft_frontend::once::{DAMAGED, INNER, KEYS, OnceRequest, USAGE, Usage, inner, is_named};
 use redisraft_model::effects::touched::name_of;
 use redisraft_resp::Reply;
+use std::cell::RefCell;
 use std::ffi::CStr;
 use std::time::SystemTime;
 
 pub const NAME: &CStr = c"RAFT.ONCE";
+
+/// The records in one command that writes a hash back.
+const RECORDS_AT_ONCE: usize = 256;
+
+struct Hash {
+    database: i32,
+    key: &'static [u8],
+    fields: Vec<[Vec<u8>; 2]>,
+}
+
+/// The hashes of the table that a flush has deleted, until they are written back. The server replicates a flush when it
+/// has ended, so nothing can be written from within it.
+#[derive(Default)]
+pub struct Flushed(RefCell<Vec<Hash>>);
+
+impl Flushed {
+    /// The leader's server is about to run the command of this name for a client.
+    pub fn keep(&self, ctx: &Ctx, command: &str) {
+        let databases: Vec<i32> = match command {
+            "FLUSHALL" => (0..).take_while(|database| ctx.has_database(*database)).collect(),
+            "FLUSHDB" => vec![ctx.selected_database()],
+            _ => return,
+        };
+        let (settings, now_ms) = (module_settings::current(), now_ms());
+        for database in databases.into_iter().filter(|database| ctx.size_of(*database) > 0) {
+            for key in KEYS {
+                let fields = ctx.hash_of(database, key);
+                let usage = fields.iter().find(|[field, _]| field == USAGE).map(|[_, usage]| &usage[..]);
+                let is_needed = |usage| recording::outlives_flush(&usage, &settings, now_ms);
+                if !fields.is_empty() && Usage::parse(usage, now_ms).is_ok_and(is_needed) {
+                    self.0.borrow_mut().push(Hash { database, key, fields });
+                }
+            }
+        }
+    }
+
+    /// To be called before the table is used, and at the end of each turn, so that the records are in the entry of the
+    /// flush.
+    pub fn write_back(&self, ctx: &Ctx, state: &Serving) {
+        if self.0.borrow().is_empty() || state.gate.leads() && (api::is_paused() || !state.gate.is_open()) {
+            return;
+        }
+        for Hash { database, key, fields } in self.0.take().into_iter().filter(|_| state.gate.leads()) {
+            let write = |records: &[[Vec<u8>; 2]]| {
+                let words = [key].into_iter().chain(records.as_flattened().iter().map(Vec::as_slice));
+                call(ctx, c"HSET", &words.collect::<Vec<_>>()).map(drop)
+            };
+            if let Err(error) = ctx.in_database(database, || fields.chunks(RECORDS_AT_ONCE).try_for_each(write)) {
+                log::warn!("the records of RAFT.ONCE in database {database} are lost with a flush: {error}");
+            }
+        }
+    }
+}
 
 pub fn once_command(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Done {
     // The server needs the keys of the inner command for ACLs, redirections and `COMMAND GETKEYS`.
@@ -41,8 +95,12 @@ fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Result<Done, Strin
     if let Some(reply) = recorded {
         return reply.map(|reply| ctx.reply_encoded(&reply));
     }
+    if ctx.may_evict() {
+        recording::check_eviction(&ctx.config_get("maxmemory-policy").map_err(|error| format!("ERR {error}"))?)?;
+    }
     make_room(ctx, state)?;
     let reply = calls::call(ctx, state, &words[INNER..]);
+    state.flushed.write_back(ctx, state);
     let called = match &reply {
         Ok(reply) => {
             Called::Replied { encoded: reply.encoded(), error: reply.is_error().then(|| reply.bytes()) }
@@ -75,6 +133,7 @@ fn look_up(
     let user = ctx.user_name();
     let user = user.as_ref().map_or(&[][..], |name| name.bytes());
     let request = OnceRequest::new(user, ctx.speaks_resp3(), words[1].bytes(), words[2].bytes(), texts)?;
+    state.flushed.write_back(ctx, state);
     let recorded = recording::look_up(&request, |key| get(ctx, key, &request.field))?;
     Ok((request, recorded))
 }

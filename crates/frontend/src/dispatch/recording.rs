@@ -73,6 +73,23 @@ pub fn room(usage: &Usage, settings: &Settings, now_ms: u64) -> Result<Room, Str
     }
 }
 
+/// Refuses a new command if this `maxmemory-policy` may evict the table, because a retry would then pass for a new
+/// command. An error is the reply.
+pub fn check_eviction(policy: &str) -> Result<(), String> {
+    match policy.starts_with("allkeys-") {
+        true => Err(format!(
+            "ERR RAFT.ONCE executes nothing while maxmemory-policy {policy} may evict its records: choose noeviction or a volatile policy"
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Whether a hash of the table is written back after a flush. It takes records for one retention period, and the last
+/// of them counts for another.
+pub fn outlives_flush(usage: &Usage, settings: &Settings, now_ms: u64) -> bool {
+    now_ms < usage.begun_ms.saturating_add(settings.once_retention_ms.saturating_mul(2))
+}
+
 /// How the inner command has ended.
 #[derive(Clone, Copy, Debug)]
 pub enum Called<'r> {
@@ -184,6 +201,13 @@ mod tests {
             full.starts_with("OOM the table of RAFT.ONCE is full with 50 bytes for another 1 ms"),
             "{full}"
         );
+    }
+
+    #[test]
+    fn hash_outlives_a_flush_while_a_retry_may_need_its_last_record() {
+        let settings = Settings { once_retention_ms: 100, ..Settings::default() };
+        let outlives = |now_ms| outlives_flush(&Usage { begun_ms: 1000, bytes: 0 }, &settings, now_ms);
+        assert_eq!([1199, 1200].map(outlives), [true, false]);
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! The context of a callback: its client, its database, and the state of the server.
 
 use super::{How, Locked, OK, OwnedStr, Str, lock};
+use crate::redis::sys::internals::values;
 use nix::errno::Errno;
 use redis_module::raw::{self, KeyType, RedisModuleCtx};
 use std::cell::UnsafeCell;
 use std::collections::HashMap;
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, c_int, c_void};
 use std::marker::PhantomData;
 
 /// A reference lives as long as the callback that has received it.
@@ -78,6 +79,11 @@ impl Ctx {
     /// Whether the server is a replica whose link to its master is not up.
     pub fn awaits_master(&self) -> bool {
         self.is_replica() && !self.has_any(raw::REDISMODULE_CTX_FLAGS_REPLICA_IS_ONLINE)
+    }
+
+    /// Whether the server has a `maxmemory`, and a policy that evicts.
+    pub fn may_evict(&self) -> bool {
+        self.has_any(raw::REDISMODULE_CTX_FLAGS_EVICT)
     }
 
     pub fn has_child(&self) -> bool {
@@ -262,6 +268,34 @@ impl Ctx {
             api!(RedisModule_CloseKey)(opened);
             value
         })
+    }
+
+    /// The fields of `key` in `database` with their values, if it is a hash. Needs no command either.
+    pub fn hash_of(&self, database: i32, key: &[u8]) -> Vec<[Vec<u8>; 2]> {
+        /// # Safety
+        /// `RedisModule_ScanKey` calls this for a hash. `pairs` comes from a `&mut Vec<[Vec<u8>; 2]>`.
+        unsafe extern "C" fn on_field(
+            _: *mut raw::RedisModuleKey,
+            field: *mut raw::RedisModuleString,
+            value: *mut raw::RedisModuleString,
+            pairs: *mut c_void,
+        ) {
+            let pair = [field, value].map(|string| values::with_bytes(string, <[u8]>::to_vec));
+            (*pairs.cast::<Vec<[Vec<u8>; 2]>>()).push(pair);
+        }
+        let mode = (raw::REDISMODULE_READ | raw::REDISMODULE_OPEN_KEY_NOEFFECTS) as c_int;
+        let (key, mut pairs) = (OwnedStr::new(key), Vec::<[Vec<u8>; 2]>::new());
+        // SAFETY: `pairs` outlives the calls of `on_field`, and the handle and the cursor are freed after their last use.
+        self.in_database(database, || unsafe {
+            let opened = api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode).cast();
+            if api!(RedisModule_KeyType)(opened) == KeyType::Hash as c_int {
+                let cursor = api!(RedisModule_ScanCursorCreate)();
+                while api!(RedisModule_ScanKey)(opened, cursor, Some(on_field), (&raw mut pairs).cast()) != 0 {}
+                api!(RedisModule_ScanCursorDestroy)(cursor);
+            }
+            api!(RedisModule_CloseKey)(opened);
+        });
+        pairs
     }
 
     /// Deletes `key` from the selected database. No command is filtered or replicated.

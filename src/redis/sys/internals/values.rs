@@ -375,7 +375,7 @@ unsafe fn encoding(object: Text) -> u8 {
 ///
 /// # Safety
 /// `string` is one of the server's, in any encoding.
-pub(super) unsafe fn with_bytes<T>(string: Text, read: impl FnOnce(&[u8]) -> T) -> T {
+pub(in crate::redis::sys) unsafe fn with_bytes<T>(string: Text, read: impl FnOnce(&[u8]) -> T) -> T {
     if encoding(string) != NUMBER {
         return read(Str::at(string).bytes());
     }
