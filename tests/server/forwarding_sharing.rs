@@ -218,6 +218,39 @@ fn write_before_a_close_survives_a_late_cut_behind_another_clients_long_reply() 
 }
 
 #[test]
+fn half_closed_writer_is_answered_although_another_clients_reply_ends_their_connection() {
+    let _serial = serial(seconds(120));
+    let (cluster, mut gateway) = start(1, "--client-output-buffer-limit normal 1mb 0 0");
+    let mut admin = cluster.connect(0);
+    let fill = "for i=1,300 do redis.call('RPUSH','long',string.rep('v',10000)) end";
+    // On a loaded machine the gateway may need more than a second, and then takes the writers for gone.
+    wait_for("all writers to be answered", PATIENCE, || {
+        admin.run("DEL long counter");
+        admin.call(&["EVAL", fill, "0"]).unwrap();
+        let mut reader = connect(&gateway);
+        let writers = [(); 2].map(|()| {
+            let mut writer = TcpStream::connect(gateway.address()).unwrap();
+            writer.write_all(&pipeline("INCR views")).unwrap();
+            std::io::BufRead::read_line(&mut std::io::BufReader::new(&writer), &mut String::new()).unwrap();
+            writer
+        });
+        gateway.pause();
+        for (at, mut writer) in writers.iter().enumerate() {
+            writer.write_all(&pipeline("INCR counter")).unwrap();
+            writer.shutdown(Shutdown::Write).unwrap();
+            if at == 0 {
+                reader.send_raw(&pipeline("LPOP long 300")).unwrap();
+            }
+        }
+        gateway.resume();
+        assert!(reader.receive().is_err());
+        let mut replies = writers.map(|writer| std::io::read_to_string(writer).unwrap_or_default());
+        replies.sort();
+        replies == [":1\r\n", ":2\r\n"]
+    });
+}
+
+#[test]
 fn open_connection_of_a_disabled_user_is_served_on_a_new_connection_to_the_leader() {
     let _serial = serial(seconds(120));
     let (cluster, gateway) = start(1, "--maxclients 100");

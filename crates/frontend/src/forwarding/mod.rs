@@ -25,7 +25,8 @@
 //! * P7: A connection to the leader carries commands of another client only without a transaction or a watched key.
 //! * P8: A script that a client of this node has loaded or run is in the cache of whichever server executes its commands.
 //! * P10: A tagged batch is executed only in the term that it names, and within one leadership.
-//! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection.
+//! * P14: After a failure or a change of leader, no command is sent for a client that has closed its connection. A lost
+//!   connection to a leader that stays is a failure only after [`BRIEF_LOSS`].
 //! * P26: An endorsement is taken after all commands of its batch have arrived, and covers no later command.
 //!
 //! P9 and P19 are in `leader/receipts.rs`, P11 in `model/records/receipts.rs`, P12 and P13 in `node/timeline/`, and P15 in
@@ -50,7 +51,7 @@ pub use local_transactions::LocalTransactions;
 pub use output_copies::OutputCopies;
 pub use sender::replay::SINCE;
 pub use sender::script_cache::{Hash, Use, hash_of};
-pub use sender::{Counts, Sender};
+pub use sender::{BRIEF_LOSS, Counts, Sender};
 
 use crate::command_table::{Class, Known};
 use crate::gate::Admits;

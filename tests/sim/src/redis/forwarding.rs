@@ -8,7 +8,7 @@ use super::server::{Connection, Server, Turn};
 use crate::coverage;
 use redisraft_frontend::command_table::{self, Known};
 use redisraft_frontend::dispatch::timeouts::Timeout;
-use redisraft_frontend::forwarding::{
+use redisraft_frontend::forwarding::{BRIEF_LOSS, 
     self, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route, SINCE, Service,
 };
 use redisraft_frontend::gate::Admits;
@@ -179,8 +179,11 @@ impl Server {
         self.connections.values_mut().find(|one| one.serves == origin && !one.forwarded.is_empty())
     }
 
-    /// Asserts that no command is sent again after its client's close has reached this machine.
-    fn judge_batch(&mut self, batch: &Forward) {
+    /// Asserts that no command is sent again after its client's close has reached this machine, unless it goes to
+    /// the same leader within [`BRIEF_LOSS`].
+    fn judge_batch(&mut self, batch: &Forward, now: Duration) {
+        let term = batch.tag.map(|tag| tag.term);
+        let mut clients = Vec::new();
         let mut requests = batch.commands.iter().map(|command| Request::decode(command)).peekable();
         while let Some(request) = requests.next() {
             let Some(client) = self.forwarded_client(request.origin) else { continue };
@@ -190,13 +193,20 @@ impl Server {
                 matches!(&next.step, Step::OfNode(words) if words.get(1).is_some_and(|verb| verb == SINCE))
             });
             let is_repeated = (client.forwarded[0].0..=client.sent_through).contains(&request.number);
+            let is_brief = client.last_sent.is_some_and(|(last, at)| Some(last) == term && now <= at + BRIEF_LOSS);
+            clients.push(request.origin);
             assert!(
-                !(is_repeated && client.closed),
+                !(is_repeated && client.closed && !is_brief),
                 "P14: {request:?} is sent again after its client has closed"
             );
-            if !is_replay {
+            if is_repeated && is_brief {
+                client.sent_through = request.number; // the loss is no interruption for the later requests either
+            } else if !is_replay {
                 client.sent_through = client.sent_through.max(request.number);
             }
+        }
+        for origin in clients {
+            self.forwarded_client(origin).into_iter().for_each(|client| client.last_sent = term.zip(Some(now)));
         }
     }
 
@@ -297,7 +307,7 @@ impl forwarding::Host<Proxy> for Host<'_, '_> {
             Effect::TellRaft(message) => {
                 if let ToLinks::Forward(batch) = &message {
                     log::debug!("sends {batch:?}");
-                    server.judge_batch(batch);
+                    server.judge_batch(batch, Duration::from_micros(turn.now_us));
                 }
                 turn.bridge.tell_raft(message)
             }

@@ -125,6 +125,8 @@ pub(super) struct Connection {
     pub forwarded: VecDeque<(u64, u32)>,
     /// The number of the last request that forwarding has sent.
     pub sent_through: u64,
+    /// The term and the time of the last batch with a request of this client.
+    pub last_sent: Option<(u64, std::time::Duration)>,
     /// The random id under which this node last forwarded a command of this client. The id changes if the node rejoins.
     pub tagged_by: Option<u64>,
     /// A shutdown has ended the wait of this client's blocking command at the leader.

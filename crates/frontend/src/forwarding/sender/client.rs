@@ -27,6 +27,9 @@ use std::time::Duration;
 /// server's limits count them.
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
+/// A connection to the leader that is lost is no interruption until this long after the commands were sent on it.
+pub const BRIEF_LOSS: Duration = Duration::from_secs(1);
+
 pub struct Client<H: Handles> {
     pub id: u64,
     pub pipeline: Pipeline<ReplyPlace<H>>,
@@ -56,6 +59,8 @@ pub struct Client<H: Handles> {
     first_term: Option<u64>,
     /// The client's commands have met a failure or a change of leader, so the client may have given up on them.
     pub is_interrupted: bool,
+    /// When the first commands were sent whose connection was then lost, unless a reply has come since.
+    lost_since: Option<Duration>,
     /// The client's window of commands is full, so the server does not read from the client until all are answered.
     is_paused: bool,
     /// When the server was last told to write early, unless a reply has come since.
@@ -111,6 +116,7 @@ impl<H: Handles> Client<H> {
             attempts: Attempts::new(Duration::ZERO, Duration::ZERO),
             first_term: None,
             is_interrupted: false,
+            lost_since: None,
             is_paused: false,
             written_early_at: None,
         }
@@ -128,13 +134,23 @@ impl<H: Handles> Client<H> {
         self.is_interrupted |= term.is_none_or(|term| *self.first_term.get_or_insert(term) != term);
     }
 
+    /// The connection has ended that had the client's commands. The leader may be well, and have closed it because of another
+    /// client's reply.
+    pub fn note_loss(&mut self, now: Duration) {
+        self.lost_since.get_or_insert(now - self.attempts.since_sent(now));
+    }
+
+    fn may_have_given_up(&self, host: &impl Host<H>) -> bool {
+        self.is_interrupted || self.lost_since.is_some_and(|since| host.now() > since + BRIEF_LOSS)
+    }
+
     /// Fails if the client has closed its connection during an interruption (P14). The server does not read a client that
     /// has placeholders, so it has not noticed.
     ///
     /// A client that has closed only its sending side, as `nc` does, looks the same and still waits for replies. Therefore
     /// commands that meet no interruption are always sent.
     pub fn check_presence(&self, host: &impl Host<H>) -> Result<(), Disconnect> {
-        match self.is_interrupted && host.is(Fact::HasHungUp(self.id)) {
+        match self.may_have_given_up(host) && host.is(Fact::HasHungUp(self.id)) {
             true => Err(Disconnect::HungUp),
             false => Ok(()),
         }
@@ -458,6 +474,7 @@ impl<H: Handles> Client<H> {
         let reply = first.bookkeeping.read(host, scripts, (self.node, self.term), reply);
         if !matches!(first.place, ReplyPlace::Hidden) {
             (self.losses, self.cuts) = (0, 0);
+            (self.is_interrupted, self.lost_since) = (self.may_have_given_up(host), None);
         }
         self.answer(host, &reply, read)
     }

@@ -113,7 +113,10 @@ impl<H: Handles> Sender<H> {
                 Ok(())
             }
             failure => {
-                client.is_interrupted = true;
+                match failure {
+                    Outcome::Lost | Outcome::WithoutEffect => client.note_loss(now),
+                    _ => client.is_interrupted = true,
+                }
                 self.conclude_failure(host, client, failure, now)
             }
         }

@@ -57,6 +57,7 @@ use batch::ForwardedBatch;
 use burst::Burst;
 use bytes::Bytes;
 use catch_up::CatchUp;
+pub use client::BRIEF_LOSS;
 use client::{Client, LastSession};
 use connections::Connections;
 use flow::Flow;

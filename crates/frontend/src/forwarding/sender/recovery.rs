@@ -9,7 +9,7 @@ use super::outcome::{Outcome, Replies};
 use super::receipts::{Answer, InDoubtBatch, Verdict};
 use super::sending::Target;
 use crate::forwarding::command::encode;
-use crate::forwarding::host::{Disconnect, Effect, Fact, Handles, Host};
+use crate::forwarding::host::{Disconnect, Effect, Handles, Host};
 use bytes::Bytes;
 use redisraft_consensus::Term;
 use redisraft_model::bridge::ToLinks;
@@ -163,7 +163,13 @@ impl<H: Handles> Sender<H> {
             let mut settled = Vec::new();
             for part in batch.take_waiting() {
                 let outcomes = match &verdict {
-                    Some(verdict) => outcomes(batch, &part, verdict, host.is(Fact::HasHungUp(part.client))),
+                    Some(verdict) => {
+                        let has_hung_up = self.clients.get_mut(&part.client).is_some_and(|client| {
+                            client.is_interrupted |= batch.term != host.status().term;
+                            client.check_presence(host).is_err()
+                        });
+                        outcomes(batch, &part, verdict, has_hung_up)
+                    }
                     None => vec![Outcome::Unknown(Disconnect::TimedOut)],
                 };
                 settled.extend(outcomes.into_iter().map(|outcome| (part.client, outcome)));

@@ -2,6 +2,7 @@
 
 use super::receipts::in_doubt;
 use super::*;
+use crate::forwarding::BRIEF_LOSS;
 use redisraft_model::records::receipts::{Logged, Receipt};
 use redisraft_model::replies::errors::{LOST_LEADERS, STOPPED_LEADER};
 use redisraft_net::Harm;
@@ -47,6 +48,16 @@ fn a_half_closed_client_is_served_unless_its_command_had_no_leader() {
         server.leader = Some(2);
         server.pass(WAIT / 10);
         assert_eq!(server.sent().len(), sent);
+    }
+}
+
+#[test]
+fn half_closed_client_is_served_after_a_brief_loss_of_the_connection_to_the_same_leader() {
+    for (time, sent, reason) in [(BRIEF_LOSS, 2, None), (BRIEF_LOSS + WAIT / 10, 1, Some(Disconnect::HungUp))] {
+        let mut server = Server { has_hung_up: true, ..Server::after(&["GET a"]) };
+        server.pass(time);
+        server.report(in_doubt());
+        assert_eq!((server.sent().len(), server.reason), (sent, reason));
     }
 }
 
