@@ -107,7 +107,7 @@ fn a_master_under_load_is_taken_over_without_a_loss_or_a_second_load() {
     eprintln!(
         "{keys} keys: copy {copy_time:.1?}, INIT {init_time:.1?}, longest wait of the writer {wait:.2?}"
     );
-    assert!(admin.run("SET late 1").is_error("NOREPLICAS"));
+    assert!(admin.run("SET late 1").is_error("READONLY") && admin.run("GET key:0").is_error("MASTERDOWN"));
     let log = cluster.server_at(0).log_text();
     let (_, since_fence) = log.split_once("refuses writes from now on").unwrap();
     assert!(!since_fence.contains("is given the whole dataset") && !since_fence.contains("log opened"));
@@ -203,7 +203,8 @@ fn old_master_stays_fenced_after_a_restart_until_the_data_moves_out_to_it() {
     // The restart of the node ends its watch.
     shut_down(&mut new);
     old.restart();
-    crate::advice::wait_reply(&old, "INCR writes", "NOREPLICAS");
+    crate::advice::wait_reply(&old, "INCR writes", "READONLY");
+    assert!(old.connect().run("GET writes").is_error("MASTERDOWN"));
     new.wait_leading();
     assert_eq!(new.connect().run("INCR writes"), Value::Integer(2));
 
@@ -228,11 +229,14 @@ fn old_master_without_a_file_is_fenced_again_until_the_logged_command_lifts_the_
     assert!(new.log_text().contains(&format!("{} has not saved its fence", old.address())));
     old.restart();
     wait_for("the watch", PATIENCE, || new.log_text().contains("is fenced again"));
-    crate::advice::wait_reply(&old, "INCR writes", "NOREPLICAS");
+    crate::advice::wait_reply(&old, "GET writes", "MASTERDOWN");
+    assert!(old.connect().run("INCR writes").is_error("READONLY"));
 
     let log = new.log_text();
-    let (_, advice) = log.split_once("If no cluster results, run ").unwrap();
-    assert!(old.connect().run(advice.split_once(" there").unwrap().0).is_ok());
+    let (_, advice) = log.split_once("To use it again, send it ").unwrap();
+    for command in advice.split_once(" there").unwrap().0.split(", run ") {
+        assert!(old.connect().run(command).is_ok(), "{command}");
+    }
     wait_for("the watch to end", PATIENCE, || new.log_text().contains("no longer watched"));
     assert_eq!(old.connect().run("INCR writes"), Value::Integer(1));
 }
@@ -349,6 +353,8 @@ fn a_takeover_is_refused_with_the_reason() {
     admin.run("ACL SETUSER mover on >secret +info +ping +replconf +psync +pubsub|numsub +config|get");
     node.run("CONFIG SET masteruser mover masterauth secret");
     let mut node = copied(&new, &old);
+    assert!(node.call(&TAKEOVER).unwrap().text().contains("refuses REPLICAOF"));
+    admin.run("ACL SETUSER mover +replicaof");
     assert!(node.call(&TAKEOVER).unwrap().text().contains("refuses CONFIG"));
     admin.run("ACL SETUSER mover +config|set");
     let id = "a".repeat(32);

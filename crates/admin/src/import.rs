@@ -34,6 +34,11 @@ impl Source {
         self.field("role") == Some("master")
     }
 
+    /// Whether a takeover has [retired](crate::fence) it.
+    pub fn is_retired(&self) -> bool {
+        self.field("master_port") == Some(crate::fence::NO_PORT)
+    }
+
     pub fn is_raft_node(&self) -> bool {
         self.info.lines().any(|line| line.starts_with("module:name=raft,"))
     }

@@ -241,7 +241,7 @@ impl Remote {
         match self.client.ask(&self.address, words).map_err(|error| error.to_string())? {
             Reply::Error(error) => Err(format!(
                 "{} refuses {}: {error} (masterauth and masteruser must name a user with +info +ping +replconf \
-                 +psync, and for TAKEOVER +config|get +config|set +config|rewrite +pubsub|numsub)",
+                 +psync, and for TAKEOVER +config|get +config|set +config|rewrite +pubsub|numsub +replicaof)",
                 self.address, words[0]
             )),
             reply => Ok(reply),

@@ -7,7 +7,7 @@ use crate::redis::admin::{Admin, founding, replies, requests};
 use crate::redis::config::server_settings;
 use crate::redis::sys::api::{Ctx, Done, info, timers};
 use crate::redis::sys::internals::symbols;
-use redisraft_admin::fence::{self, MinReplicas, SAVE};
+use redisraft_admin::fence::{self, MinReplicas, RETIRE, RETIRE_PROBE, SAVE};
 use redisraft_admin::takeover::{Host, TakeoverStage};
 use redisraft_frontend::keyspace::Commands;
 use redisraft_frontend::roles;
@@ -47,6 +47,7 @@ struct Running {
     /// The result of saving the fence, once that was tried.
     saved: Option<Result<(), String>>,
     is_held: bool,
+    has_sentinels: bool,
 }
 
 enum Kind {
@@ -77,7 +78,10 @@ impl Takeover {
         info.end_of(&info::replication_position(ctx)?.0)?;
         info.check_takeover()?;
         // Missing rights show now, and not after the dump.
-        source.has_sentinels()?;
+        if !source.has_sentinels()? {
+            let reply = source.client.ask(&source.address, &RETIRE_PROBE).map_err(|error| error.to_string())?;
+            fence::check_retirable(&source.address, &reply)?;
+        }
         let unfenced = MinReplicas::read(|name| source.setting(name))?;
         configure(&source, unfenced)?;
         let kind = Kind::Alone { unfenced, run_id: info.run_id().into() };
@@ -129,7 +133,7 @@ fn conclude(ctx: &Ctx, state: &'static Admin, host: &mut dyn roles::Host, answer
     let answer = match answer {
         Answer::Refused(reason) => Answer::Refused(running.undo(ctx, state, reason)),
         created => {
-            running.watch_source();
+            running.leave_source();
             state.import.forget_source();
             state.serving.roles.follow(host, state.founding.feed_port);
             created
@@ -178,6 +182,7 @@ impl Running {
             may_be_fenced: false,
             saved: None,
             is_held: false,
+            has_sentinels: false,
         }
     }
 
@@ -229,15 +234,26 @@ impl Running {
         }
     }
 
-    /// Begins to watch a single master that was taken over. The coordinator watches the nodes of a Redis Cluster.
-    fn watch_source(self) {
-        let (Kind::Alone { run_id, .. }, Remote { address, client }) = (self.kind, self.source) else {
-            return;
-        };
-        if let Some(Err(reason)) = &self.saved {
-            log::warn!("{}", fence::unsaved(&address, reason));
+    /// Retires a single master that was taken over, and begins to watch it. The coordinator watches the nodes of a Redis
+    /// Cluster. A Sentinel would take a retired master for one that has failed, and promote a replica without a fence.
+    fn leave_source(self) {
+        let (Kind::Alone { run_id, unfenced }, source) = (self.kind, self.source) else { return };
+        let (address, is_retired) = (source.address.clone(), !self.has_sentinels);
+        let mut saved = self.saved.expect("the fence is saved before the commit");
+        if is_retired {
+            match RETIRE.iter().try_for_each(|command| source.call(command).map(drop)) {
+                Ok(()) => {
+                    let way_back = unfenced.way_back();
+                    log::warn!("{address} refuses reads too from now on. To use it again, send it REPLICAOF NO ONE, {way_back}");
+                    saved = saved.and_then(|()| source.call(&SAVE).map(drop));
+                }
+                Err(error) => log::warn!("{address} may answer reads with stale data: stop it for good ({error})"),
+            }
         }
-        Fenced { address, run_id, node_id: None }.watch(client);
+        if let Err(reason) = saved {
+            log::warn!("{}", fence::unsaved(&address, &reason));
+        }
+        Fenced { address, run_id, node_id: None, is_retired }.watch(source.client);
     }
 
     /// Gives a single master its former settings back, in its configuration file too.
@@ -317,7 +333,8 @@ impl Host for Servers<'_> {
     }
 
     fn is_watched(&mut self) -> Result<bool, String> {
-        Ok(import::has_sentinels(self.ctx) || self.running.source.has_sentinels()?)
+        self.running.has_sentinels = import::has_sentinels(self.ctx) || self.running.source.has_sentinels()?;
+        Ok(self.running.has_sentinels)
     }
 
     fn is_source(&self, host: &str, port: u16) -> bool {

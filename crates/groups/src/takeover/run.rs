@@ -44,7 +44,7 @@ pub fn run(
     };
     let taken = take_over(&mut network, nodes, access.seed.as_deref(), MinReplicas::fence(number))?;
     for OldNode { address, id, run_id, .. } in taken.old.nodes.iter().cloned() {
-        Fenced { address, run_id, node_id: Some(id) }.watch(access.client.clone());
+        Fenced { address, run_id, node_id: Some(id), is_retired: false }.watch(access.client.clone());
     }
     Ok(taken)
 }

@@ -6,14 +6,14 @@
 
 use super::Listed;
 use super::run::Link;
-use redisraft_admin::fence::MinReplicas;
+use redisraft_admin::fence::{MinReplicas, RETIRE};
 use redisraft_admin::import::Source;
 use redisraft_model::time::clock;
 use redisraft_net::client::{CallError, Client, ErrorCode};
 use redisraft_resp::Reply;
 use std::time::Duration;
 
-/// The watch ends after this time, because the address may be given to an unrelated server.
+/// The watch ends when the server has been gone for this long, because the address may be given to an unrelated server.
 pub const WATCH_MINUTES: u64 = 10;
 const POLL: Duration = Duration::from_millis(100);
 /// The time for all calls of one poll.
@@ -27,6 +27,8 @@ pub struct Fenced {
     pub run_id: String,
     /// The node's id in its Redis Cluster, or `None` for a single master.
     pub node_id: Option<String>,
+    /// The takeover has also made the server refuse reads.
+    pub is_retired: bool,
 }
 
 impl Fenced {
@@ -35,9 +37,9 @@ impl Fenced {
         let address = self.address.clone();
         let work = move || {
             let now_ms = || clock::now_us() / 1000;
-            let (until_ms, mut link) = (now_ms() + WATCH_MINUTES * 60_000, Link::new(&self.address, &client));
+            let (mut seen_ms, mut link) = (now_ms(), Link::new(&self.address, &client));
             let mut has_warned = false;
-            while now_ms() < until_ms {
+            while now_ms() < seen_ms + WATCH_MINUTES * 60_000 {
                 std::thread::sleep(POLL);
                 link.until(Some(now_ms() + POLL_LIMIT_MS));
                 let mut is_refused = false;
@@ -51,7 +53,10 @@ impl Fenced {
                     Err(String::from(error))
                 };
                 match self.poll(ask) {
-                    Ok(true) => continue,
+                    Ok(true) => {
+                        seen_ms = now_ms();
+                        continue;
+                    }
                     Ok(false) => {
                         return log::info!("{} is in other use now, and is no longer watched", self.address);
                     }
@@ -72,13 +77,14 @@ impl Fenced {
         }
     }
 
-    /// Returns whether the watch goes on. It ends if an operator has lifted the fence, or if another server has the
-    /// address.
+    /// Returns whether the watch goes on. It ends if an operator has lifted the fence, if another server has the
+    /// address, or if the server has become an external replica that is kept as a way back.
     fn poll(&mut self, mut ask: impl FnMut(&[&str]) -> Result<Reply, String>) -> Result<bool, String> {
         let info = ask(&["INFO", "server", "replication", "modules", "cluster"])?.text().unwrap_or_default();
         let now = Source { address: self.address.clone(), info };
         let has_restarted = now.run_id() != self.run_id;
-        if has_restarted && !self.is_back(&now, &mut ask)? {
+        let copies_another = self.node_id.is_none() && !now.is_master() && !now.is_retired();
+        if copies_another || has_restarted && !self.is_back(&now, &mut ask)? {
             return Ok(false);
         }
         if !MinReplicas::ask(&self.address, &mut ask)?.is_fence() {
@@ -97,12 +103,15 @@ impl Fenced {
                 self.address
             );
         }
+        if has_restarted && self.is_retired && now.is_master() {
+            RETIRE.iter().try_for_each(|command| ask(command).map(drop))?;
+        }
         self.run_id = now.run_id().into();
         Ok(true)
     }
 
     /// Whether the new process at the address would take the writes of the old clients. It may instead be a raft node,
-    /// a node of another Redis Cluster, or an external replica that is kept as a way back.
+    /// or a node of another Redis Cluster.
     fn is_back(
         &self,
         now: &Source,
@@ -111,7 +120,7 @@ impl Fenced {
         if now.is_raft_node() || now.is_in_cluster() != self.node_id.is_some() {
             return Ok(false);
         }
-        let Some(id) = &self.node_id else { return Ok(now.is_master()) };
+        let Some(id) = &self.node_id else { return Ok(true) };
         let nodes = ask(&["CLUSTER", "NODES"])?.text().unwrap_or_default();
         Ok(nodes.lines().filter_map(Listed::parse).any(|node| node.is_myself && node.id == *id))
     }
@@ -124,7 +133,7 @@ mod tests {
     const ID: &str = "07c37dfeb235213a872192d90877d0cd55635b91";
 
     fn fenced(node_id: Option<&str>) -> Fenced {
-        Fenced { address: "old:1".into(), run_id: "first".into(), node_id: node_id.map(String::from) }
+        Fenced { address: "old:1".into(), run_id: "first".into(), node_id: node_id.map(String::from), is_retired: false }
     }
 
     /// Polls an unfenced server whose `INFO` is `info`. Returns whether the poll has fenced the server, and asserts

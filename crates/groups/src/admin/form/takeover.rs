@@ -38,7 +38,7 @@ impl Forming<'_> {
             unsaved.iter().for_each(|warning| log::warn!("{warning}"));
             lines.extend(unsaved);
             lines.push(format!(
-                "for {WATCH_MINUTES} minutes, this node fences an old node again that restarts"
+                "this node fences an old node again that is back within {WATCH_MINUTES} minutes of a stop"
             ));
         }
         Ok(lines)
