@@ -100,7 +100,9 @@ fn records_outlive_a_flush_at_every_node_until_they_are_old() {
     assert_eq!(connection.run("RAFT.ONCE c 300 INCR n").integer(), 300);
     assert_eq!(connection.run("KEYS *").text(), "__raft_once__");
 
-    assert!(connection.run("CONFIG SET raft.once-retention-ms 1").is_ok() && connection.run("FLUSHDB").is_ok());
+    assert!(
+        connection.run("CONFIG SET raft.once-retention-ms 1").is_ok() && connection.run("FLUSHDB").is_ok()
+    );
     assert_eq!(connection.run("DBSIZE").integer(), 0);
 }
 

@@ -111,7 +111,10 @@ fn follower_shows_no_key_that_has_long_expired_and_no_field_that_the_leader_hide
     wait_for("a read at the follower", PATIENCE, || {
         !reader.run("GET k").is_error("") && confirmations(&cluster, follower) > 0
     });
-    pipeline(&mut writer, &["DEBUG SET-ACTIVE-EXPIRE 0", "SELECT 2", "SET session 1 PX 1", "HSET h code 3 name ann"]);
+    pipeline(
+        &mut writer,
+        &["DEBUG SET-ACTIVE-EXPIRE 0", "SELECT 2", "SET session 1 PX 1", "HSET h code 3 name ann"],
+    );
     assert!(reader.run("SELECT 2").is_ok());
     // Servers before Redis 7.4 and Valkey 9 refuse `HPEXPIRE`.
     if !writer.run("HPEXPIRE h 1 FIELDS 1 code").is_error("") {

@@ -133,7 +133,10 @@ fn cache_at_a_gateway_hears_of_the_keys_that_a_script_has_read_without_declaring
     ] {
         // A gateway that a loaded machine holds up for a second invalidates all keys.
         wait_for(&lines, seconds(30), || {
-            let seen = transcript(&mut cache, &lines.replace(" c 1 ", &format!(" c {} ", writer.run("INCR n").integer())));
+            let seen = transcript(
+                &mut cache,
+                &lines.replace(" c 1 ", &format!(" c {} ", writer.run("INCR n").integer())),
+            );
             assert!(writer.run("SET price 5").is_ok());
             let seen = seen + ", " + &transcript(&mut cache, "PING");
             let seen: Vec<&str> = seen.split(", ").collect();

@@ -19,7 +19,8 @@ pub const SETTINGS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"
 /// The port of a retired server's master. Nothing can listen there, so nothing replaces that server's data.
 pub const NO_PORT: &str = "0";
 /// The commands that retire a server.
-pub const RETIRE: [&[&str]; 2] = [&["CONFIG", "SET", "replica-serve-stale-data", "no"], &["REPLICAOF", "127.0.0.1", NO_PORT]];
+pub const RETIRE: [&[&str]; 2] =
+    [&["CONFIG", "SET", "replica-serve-stale-data", "no"], &["REPLICAOF", "127.0.0.1", NO_PORT]];
 /// Shows whether a server takes `REPLICAOF`, and changes nothing.
 pub const RETIRE_PROBE: [&str; 3] = ["REPLICAOF", "127.0.0.1", "no-port"];
 /// The lowest `min-replicas-to-write` of a fence. No server has this many replicas.
@@ -79,10 +80,12 @@ impl MinReplicas {
 /// Judges the reply to [`RETIRE_PROBE`], which a server that takes the command refuses because of the port.
 pub fn check_retirable(address: &str, reply: &Reply) -> Result<(), String> {
     match reply {
-        Reply::Error(error) if error.starts_with("NOPERM") || error.contains("unknown command") => Err(format!(
-            "{address} refuses REPLICAOF, so it would answer stale reads after the takeover: give masteruser +replicaof, or \
+        Reply::Error(error) if error.starts_with("NOPERM") || error.contains("unknown command") => {
+            Err(format!(
+                "{address} refuses REPLICAOF, so it would answer stale reads after the takeover: give masteruser +replicaof, or \
              stop the writers and run INIT without TAKEOVER ({error})"
-        )),
+            ))
+        }
         _ => Ok(()),
     }
 }

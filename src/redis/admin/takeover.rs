@@ -79,7 +79,8 @@ impl Takeover {
         info.check_takeover()?;
         // Missing rights show now, and not after the dump.
         if !source.has_sentinels()? {
-            let reply = source.client.ask(&source.address, &RETIRE_PROBE).map_err(|error| error.to_string())?;
+            let reply =
+                source.client.ask(&source.address, &RETIRE_PROBE).map_err(|error| error.to_string())?;
             fence::check_retirable(&source.address, &reply)?;
         }
         let unfenced = MinReplicas::read(|name| source.setting(name))?;
@@ -244,10 +245,14 @@ impl Running {
             match RETIRE.iter().try_for_each(|command| source.call(command).map(drop)) {
                 Ok(()) => {
                     let way_back = unfenced.way_back();
-                    log::warn!("{address} refuses reads too from now on. To use it again, send it REPLICAOF NO ONE, {way_back}");
+                    log::warn!(
+                        "{address} refuses reads too from now on. To use it again, send it REPLICAOF NO ONE, {way_back}"
+                    );
                     saved = saved.and_then(|()| source.call(&SAVE).map(drop));
                 }
-                Err(error) => log::warn!("{address} may answer reads with stale data: stop it for good ({error})"),
+                Err(error) => {
+                    log::warn!("{address} may answer reads with stale data: stop it for good ({error})")
+                }
             }
         }
         if let Err(reason) = saved {
@@ -333,7 +338,8 @@ impl Host for Servers<'_> {
     }
 
     fn is_watched(&mut self) -> Result<bool, String> {
-        self.running.has_sentinels = import::has_sentinels(self.ctx) || self.running.source.has_sentinels()?;
+        self.running.has_sentinels =
+            import::has_sentinels(self.ctx) || self.running.source.has_sentinels()?;
         Ok(self.running.has_sentinels)
     }
 

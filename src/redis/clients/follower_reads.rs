@@ -308,9 +308,11 @@ fn keys_of<'w>(ctx: &Ctx, command: &[&'w Str], known: &Known) -> Vec<&'w Str> {
 fn is_left_to_leader(ctx: &Ctx, state: &'static Serving, read: &Pending) -> bool {
     let command = OwnedStr::borrow_all(&read.words);
     // The library of a Sentinel client follows no redirection.
-    let reaches_leader = || state.clients.get(read.client).is_readonly || module_settings::current().forwards();
+    let reaches_leader =
+        || state.clients.get(read.client).is_readonly || module_settings::current().forwards();
     let keys = || keys_of(ctx, &command, &state.look_up(&command));
-    is_fenced(state, &command) || reaches_leader() && state.follower_reads.needs_leader(ctx, read.database, &keys())
+    is_fenced(state, &command)
+        || reaches_leader() && state.follower_reads.needs_leader(ctx, read.database, &keys())
 }
 
 fn is_fenced(state: &'static Serving, command: &[&Str]) -> bool {

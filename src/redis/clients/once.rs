@@ -66,7 +66,9 @@ impl Flushed {
                 let words = [key].into_iter().chain(records.as_flattened().iter().map(Vec::as_slice));
                 call(ctx, c"HSET", &words.collect::<Vec<_>>()).map(drop)
             };
-            if let Err(error) = ctx.in_database(database, || fields.chunks(RECORDS_AT_ONCE).try_for_each(write)) {
+            if let Err(error) =
+                ctx.in_database(database, || fields.chunks(RECORDS_AT_ONCE).try_for_each(write))
+            {
                 log::warn!("the records of RAFT.ONCE in database {database} are lost with a flush: {error}");
             }
         }
@@ -96,7 +98,9 @@ fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Result<Done, Strin
         return reply.map(|reply| ctx.reply_encoded(&reply));
     }
     if ctx.may_evict() {
-        recording::check_eviction(&ctx.config_get("maxmemory-policy").map_err(|error| format!("ERR {error}"))?)?;
+        recording::check_eviction(
+            &ctx.config_get("maxmemory-policy").map_err(|error| format!("ERR {error}"))?,
+        )?;
     }
     make_room(ctx, state)?;
     let reply = calls::call(ctx, state, &words[INNER..]);

@@ -19,7 +19,8 @@ pub struct TimesToLive {
 
 impl TimesToLive {
     pub fn need_leader(self) -> bool {
-        self.key_ms.is_some_and(|ms| ms < -CLOCKS_DIFFER_MS) || self.field_ms.is_some_and(|ms| ms < CLOCKS_DIFFER_MS)
+        self.key_ms.is_some_and(|ms| ms < -CLOCKS_DIFFER_MS)
+            || self.field_ms.is_some_and(|ms| ms < CLOCKS_DIFFER_MS)
     }
 }
 

@@ -133,7 +133,12 @@ mod tests {
     const ID: &str = "07c37dfeb235213a872192d90877d0cd55635b91";
 
     fn fenced(node_id: Option<&str>) -> Fenced {
-        Fenced { address: "old:1".into(), run_id: "first".into(), node_id: node_id.map(String::from), is_retired: false }
+        Fenced {
+            address: "old:1".into(),
+            run_id: "first".into(),
+            node_id: node_id.map(String::from),
+            is_retired: false,
+        }
     }
 
     /// Polls an unfenced server whose `INFO` is `info`. Returns whether the poll has fenced the server, and asserts

@@ -52,7 +52,9 @@ unsafe fn even_a_subscriber(
     block: impl Fn() -> *mut RedisModuleBlockedClient,
 ) -> *mut RedisModuleBlockedClient {
     match block() {
-        refused if refused.is_null() => client_flags::as_if_unsubscribed(ctx.client_id(), block).unwrap_or(refused),
+        refused if refused.is_null() => {
+            client_flags::as_if_unsubscribed(ctx.client_id(), block).unwrap_or(refused)
+        }
         blocked => blocked,
     }
 }
@@ -217,7 +219,16 @@ pub fn on_keys<W: WaitsForKeys + 'static>(ctx: &Ctx, keys: &[&Str], timeout_ms: 
     unsafe {
         let block = api!(RedisModule_BlockClientOnKeys);
         let blocked = even_a_subscriber(ctx, || {
-            block(ctx.pointer(), Some(ready::<W>), Some(timed_out::<W>), Some(free::<W>), timeout_ms, keys, count, wait)
+            block(
+                ctx.pointer(),
+                Some(ready::<W>),
+                Some(timed_out::<W>),
+                Some(free::<W>),
+                timeout_ms,
+                keys,
+                count,
+                wait,
+            )
         });
         if blocked.is_null() {
             free::<W>(ctx.pointer(), wait);

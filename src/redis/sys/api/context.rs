@@ -290,7 +290,9 @@ impl Ctx {
             let opened = api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode).cast();
             if api!(RedisModule_KeyType)(opened) == KeyType::Hash as c_int {
                 let cursor = api!(RedisModule_ScanCursorCreate)();
-                while api!(RedisModule_ScanKey)(opened, cursor, Some(on_field), (&raw mut pairs).cast()) != 0 {}
+                while api!(RedisModule_ScanKey)(opened, cursor, Some(on_field), (&raw mut pairs).cast()) != 0
+                {
+                }
                 api!(RedisModule_ScanCursorDestroy)(cursor);
             }
             api!(RedisModule_CloseKey)(opened);

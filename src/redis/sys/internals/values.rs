@@ -159,8 +159,10 @@ impl Functions {
                     _ => Fields::OneFunction(function(c"hashTypeGetValue")?),
                 },
                 hash_expiry: match (is_redis, [major, minor]) {
-                    (true, release) if release >= [7, 4] => FieldExpiry::First(function(c"hashTypeGetMinExpire")?),
-                    (false, [9.., _]) => FieldExpiry::Any(function(c"hashTypeHasVolatileFields")?),
+                    (true, release) if release >= [7, 4] => {
+                        FieldExpiry::First(function(c"hashTypeGetMinExpire")?)
+                    }
+                    (false, _) if major >= 9 => FieldExpiry::Any(function(c"hashTypeHasVolatileFields")?),
                     _ => FieldExpiry::Never,
                 },
                 set_expiry: match is_redis && [major, minor] >= [8, 12] {

@@ -8,8 +8,9 @@ use super::server::{Connection, Server, Turn};
 use crate::coverage;
 use redisraft_frontend::command_table::{self, Known};
 use redisraft_frontend::dispatch::timeouts::Timeout;
-use redisraft_frontend::forwarding::{BRIEF_LOSS, 
-    self, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route, SINCE, Service,
+use redisraft_frontend::forwarding::{
+    self, BRIEF_LOSS, Call, Counts, Description, Effect, Fact, Forwarding, Handles, OutputCopies, Route,
+    SINCE, Service,
 };
 use redisraft_frontend::gate::Admits;
 use redisraft_model::bridge::ToLinks;
@@ -193,7 +194,8 @@ impl Server {
                 matches!(&next.step, Step::OfNode(words) if words.get(1).is_some_and(|verb| verb == SINCE))
             });
             let is_repeated = (client.forwarded[0].0..=client.sent_through).contains(&request.number);
-            let is_brief = client.last_sent.is_some_and(|(last, at)| Some(last) == term && now <= at + BRIEF_LOSS);
+            let is_brief =
+                client.last_sent.is_some_and(|(last, at)| Some(last) == term && now <= at + BRIEF_LOSS);
             clients.push(request.origin);
             assert!(
                 !(is_repeated && client.closed && !is_brief),
@@ -206,7 +208,9 @@ impl Server {
             }
         }
         for origin in clients {
-            self.forwarded_client(origin).into_iter().for_each(|client| client.last_sent = term.zip(Some(now)));
+            self.forwarded_client(origin)
+                .into_iter()
+                .for_each(|client| client.last_sent = term.zip(Some(now)));
         }
     }
 

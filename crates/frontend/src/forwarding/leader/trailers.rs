@@ -30,7 +30,9 @@ impl Nodes {
         if self.connections.borrow().get(&client).is_some_and(|found| found.reads.is_some()) {
             // `keys` may call the server, and so the filter.
             let keys = keys();
-            if let Some(reads) = self.connections.borrow_mut().get_mut(&client).and_then(|it| it.reads.as_mut()) {
+            if let Some(reads) =
+                self.connections.borrow_mut().get_mut(&client).and_then(|it| it.reads.as_mut())
+            {
                 keys.into_iter().for_each(|key| reads.add(key));
             }
         }

@@ -480,7 +480,12 @@ impl<H: Handles> Client<H> {
     }
 
     /// `read`: see [`Bookkeeping::conclude`].
-    fn answer(&mut self, host: &mut impl Host<H>, reply: &[u8], read: Option<Vec<&[u8]>>) -> Result<(), Disconnect> {
+    fn answer(
+        &mut self,
+        host: &mut impl Host<H>,
+        reply: &[u8],
+        read: Option<Vec<&[u8]>>,
+    ) -> Result<(), Disconnect> {
         let first = self.pipeline.commands().next().expect("a reply has a command");
         let (waits_for_key, bookkeeping) =
             (first.verb == Verb::Block, std::mem::take(&mut first.bookkeeping));
