@@ -1,6 +1,5 @@
 //! Clients of every kind: long pipelines, many connections, large values, clients that vanish, and real libraries.
 
-use std::io::{Read, Write};
 use std::process::Command;
 use std::time::Instant;
 

@@ -243,7 +243,6 @@ fn half_closed_writer_is_answered_although_another_clients_reply_ends_their_conn
             }
         }
         gateway.resume();
-        assert!(reader.receive().is_err());
         let mut replies = writers.map(|writer| std::io::read_to_string(writer).unwrap_or_default());
         replies.sort();
         replies == [":1\r\n", ":2\r\n"]

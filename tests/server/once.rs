@@ -87,7 +87,7 @@ fn records_outlive_a_flush_at_every_node_until_they_are_old() {
     let first: String = (1..=300).map(|sequence| format!("RAFT.ONCE c {sequence} INCR n\r\n")).collect();
     connection.send_raw(first.as_bytes()).unwrap();
     (1..=300).for_each(|count| assert_eq!(connection.receive().unwrap().integer(), count));
-    for flush in ["FLUSHDB", "FLUSHALL ASYNC", "EVAL redis.call('FLUSHALL') 0", "RAFT.ONCE d 1 FLUSHDB"] {
+    for flush in ["FLUSHDB", "FLUSHALL ASYNC", "EVAL redis.call([[FLUSHALL]]) 0", "RAFT.ONCE d 1 FLUSHDB"] {
         connection.send_raw(format!("{flush}\r\nRAFT.ONCE c 7 INCR n\r\n").as_bytes()).unwrap();
         assert!(!connection.receive().unwrap().is_error(""), "{flush}");
         assert_eq!(connection.receive().unwrap().integer(), 7, "{flush}");
