@@ -111,20 +111,28 @@ fn follower_shows_no_key_that_has_long_expired_and_no_field_that_the_leader_hide
     wait_for("a read at the follower", PATIENCE, || {
         !reader.run("GET k").is_error("") && confirmations(&cluster, follower) > 0
     });
-    pipeline(
-        &mut writer,
-        &["DEBUG SET-ACTIVE-EXPIRE 0", "SELECT 2", "SET session 1 PX 1", "HSET h code 3 name ann"],
-    );
+    assert!(writer.run("DEBUG SET-ACTIVE-EXPIRE 0").is_ok() && writer.run("SELECT 2").is_ok());
     assert!(reader.run("SELECT 2").is_ok());
+    pipeline(&mut writer, &["SET session:yes 1 PX 1", "SET session:no 1 PX 1", "HSET h code 3 name ann"]);
     // Servers before Redis 7.4 and Valkey 9 refuse `HPEXPIRE`.
-    if !writer.run("HPEXPIRE h 1 FIELDS 1 code").is_error("") {
-        wait_for("the field to expire", PATIENCE, || writer.run("HGETALL h").text() == "name ann");
-        assert_eq!(pipeline(&mut reader, &["HGETALL h", "HEXISTS h code"]), ["name ann", "0"]);
-    }
-    if cluster.field(follower, "raft_server_checked") == "yes" {
-        std::thread::sleep(millis(2100));
-        assert_eq!(reader.run("EXISTS session").integer(), 0);
+    let fields_expire = !writer.run("HPEXPIRE h 1 FIELDS 1 code").is_error("");
+    std::thread::sleep(millis(2100));
+    let is_checked = cluster.field(follower, "raft_server_checked") == "yes";
+    for forwards in ["no", "yes"] {
+        assert!(cluster.connect(follower).run(&format!("CONFIG SET raft.follower-proxy {forwards}")).is_ok());
+        if fields_expire && (is_checked || forwards == "yes") {
+            assert_eq!(writer.run("HGETALL h").text(), "name ann");
+            assert_eq!(
+                pipeline(&mut reader, &["HGETALL h", "HEXISTS h code"]),
+                ["name ann", "0"],
+                "{forwards}"
+            );
+        }
+        if is_checked {
+            let reply = reader.run(&format!("EXISTS session:{forwards}")).text();
+            assert!(reply.starts_with(if forwards == "yes" { "0" } else { "MOVED" }), "{forwards}: {reply}");
+        }
     }
     assert!(writer.run("SET later 1").is_ok());
-    assert_eq!(reader.run("GET later").text(), "1", "the feed is still in its database");
+    assert_eq!(reader.run("GET later").text(), "1", "the feed goes on in its database");
 }

@@ -3,7 +3,7 @@
 //! The client is blocked until `RAFT.READ` in the feed executes its command. The command therefore runs at one position
 //! of the log, and with the master's view of expiry: a key that has expired by this machine's clock stays visible until
 //! the leader's `DEL` arrives. Otherwise a follower whose clock is ahead could hide a key that the leader still shows
-//! to other clients. A read whose data the leader may take for expired goes to the leader: see
+//! to other clients. A read whose data the leader may take for expired is an exception: see
 //! `frontend/dispatch/expiring_reads.rs`.
 //!
 //! Later reads of a pipeline share the confirmation of the first read: see `frontend/dispatch/pipelined_reads.rs`.
@@ -18,16 +18,17 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::blocked::Blocked;
 use crate::redis::sys::api::info::Section;
 use crate::redis::sys::api::users::{self, User};
-use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str, timers};
-use crate::redis::sys::internals::symbols;
+use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, timers};
 use crate::redis::sys::internals::values::{Databases, Functions};
+use crate::redis::sys::internals::{client_flags, symbols};
 use crate::redis::sys::output::Unread;
 use redisraft_frontend::command_table::Known;
-use redisraft_frontend::dispatch::expiring_reads::TimesToLive;
+use redisraft_frontend::dispatch::expiring_reads::{self, Fact, TimesToLive, View};
 use redisraft_frontend::dispatch::pipelined_reads::{Value, may_run_now};
 use redisraft_model::bridge::Bridge;
 use redisraft_model::dataset::slices::Kind;
 use redisraft_model::server::version::Server;
+use redisraft_model::status::preflight::Ineligibility;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -151,17 +152,34 @@ impl FollowerReads {
         may_run_now(known, self.is_between_entries.get(), values, fields_expire)
     }
 
-    /// Whether only the leader can tell if the data of the read has expired.
-    fn needs_leader(&self, ctx: &Ctx, database: i32, keys: &[&Str]) -> bool {
-        let Some(functions) = self.functions(ctx) else {
-            return !keys.is_empty() && self.fields_expire(ctx, database);
+    /// How a read is served at this position of the feed.
+    fn view(&self, ctx: &Ctx, state: &'static Serving, read: &Pending) -> View {
+        let command = OwnedStr::borrow_all(&read.words);
+        if is_fenced(state, &command) {
+            return View::AtLeader;
+        }
+        let (known, functions) = (state.look_up(&command), self.functions(ctx));
+        let keys = keys_of(ctx, &command, &known);
+        let is = |fact| match fact {
+            Fact::Forwards => module_settings::current().forwards(),
+            Fact::TakesRedirection => state.clients.get(read.client).is_readonly,
+            Fact::CanHide => {
+                functions.is_some()
+                    && api::is_since_7_2()
+                    && !(known.is_script || known.is_foreign)
+                    && !state.bridge.findings.has_ineligibility(Ineligibility::Clock)
+            }
+        };
+        let Some(functions) = functions else {
+            let field_ms = (!keys.is_empty() && self.fields_expire(ctx, read.database)).then_some(0);
+            return expiring_reads::view([TimesToLive { key_ms: None, field_ms }].into_iter(), is);
         };
         let databases = Databases::new(ctx, functions);
-        let times = |key: &&Str| {
-            let open = databases.key(database as u32, key.bytes())?.open()?;
+        let times = |key: &Str| {
+            let open = databases.key(read.database as u32, key.bytes())?.open()?;
             Some(TimesToLive { key_ms: open.time_to_live_ms(), field_ms: open.field_time_to_live_ms() })
         };
-        ctx.in_database(database, || keys.iter().filter_map(times).any(TimesToLive::need_leader))
+        ctx.in_database(read.database, || expiring_reads::view(keys.into_iter().filter_map(times), is))
     }
 
     fn fields_expire(&self, ctx: &Ctx, database: i32) -> bool {
@@ -281,11 +299,15 @@ pub fn execute_through(ctx: &Ctx, state: &'static Serving, through: u64) {
     // The feed may be closed while a slow script runs, and its client must outlive this command.
     symbols::shield(ctx.client_id(), || {
         while let Some(read) = reads.take_due(|read| read.number <= through) {
-            if is_left_to_leader(ctx, state, &read) {
-                read.start_over(state);
-                continue;
-            }
-            let is_served = read.blocked.attend(|ctx| execute(ctx, state, &read));
+            let serve = || read.blocked.attend(|ctx| execute(ctx, state, &read));
+            let is_served = match reads.view(ctx, state, &read) {
+                View::AsLogged => serve(),
+                View::ByOwnClock => client_flags::as_if_no_master(ctx, serve),
+                View::AtLeader => {
+                    read.start_over(state);
+                    continue;
+                }
+            };
             reads.served.set(reads.served.get() + u64::from(is_served));
             match is_served && !read.blocked.is_waiting() {
                 true => drop(reads.confirmed.borrow_mut().insert(read.client, (read.blocked, read.unread))),
@@ -303,16 +325,6 @@ fn keys_of<'w>(ctx: &Ctx, command: &[&'w Str], known: &Known) -> Vec<&'w Str> {
         Some(positions) => positions.map(|at| command[at]).collect(),
         None => ctx.keys(command),
     }
-}
-
-fn is_left_to_leader(ctx: &Ctx, state: &'static Serving, read: &Pending) -> bool {
-    let command = OwnedStr::borrow_all(&read.words);
-    // The library of a Sentinel client follows no redirection.
-    let reaches_leader =
-        || state.clients.get(read.client).is_readonly || module_settings::current().forwards();
-    let keys = || keys_of(ctx, &command, &state.look_up(&command));
-    is_fenced(state, &command)
-        || reaches_leader() && state.follower_reads.needs_leader(ctx, read.database, &keys())
 }
 
 fn is_fenced(state: &'static Serving, command: &[&Str]) -> bool {

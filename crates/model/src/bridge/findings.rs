@@ -76,6 +76,10 @@ impl SharedFindings {
         });
     }
 
+    pub fn has_ineligibility(&self, ineligibility: Ineligibility) -> bool {
+        self.lock().ineligibilities.contains(&ineligibility)
+    }
+
     /// Records the latest check of a restart risk. Its line is logged when it is new, and when it no longer holds.
     pub fn set_restart_risk(&self, restart_risk: RestartRisk, line: Option<String>) {
         let mut former = None;

@@ -2,7 +2,7 @@
 //! costs a system call.
 
 use super::function;
-use crate::redis::sys::api;
+use crate::redis::sys::api::{self, Ctx};
 use crate::redis::sys::output::Client;
 use std::ffi::c_void;
 use std::sync::OnceLock;
@@ -11,8 +11,9 @@ use std::sync::OnceLock;
 const BLOCKED: u64 = 1 << 4;
 const UNBLOCKED: u64 = 1 << 7;
 const CLOSE_ASAP: u64 = 1 << 10;
-/// `CLIENT_PUBSUB`, which is checked at each use.
+/// `CLIENT_PUBSUB`, and the bits of `CLIENT_MASTER` in Valkey and in Redis. They are checked at each use.
 const PUBSUB: u64 = 1 << 18;
+const MASTER: u64 = 1 << 0 | 1 << 1;
 /// More 64-bit words than a `struct client` has in any server.
 const CLIENT_WORDS: usize = 1024;
 
@@ -82,6 +83,21 @@ pub(in crate::redis::sys) unsafe fn as_if_unsubscribed<T>(id: u64, work: impl Fn
     let result = (!api::is_subscribed(id)).then(work);
     *word |= PUBSUB;
     result
+}
+
+/// Runs `read` while the feed, whose command `ctx` belongs to, does not count as the master. Since Redis 7.2 the server
+/// then hides what has expired. `read` must not let the server serve other clients, as a slow script does.
+pub fn as_if_no_master<T>(ctx: &Ctx, read: impl FnOnce() -> T) -> T {
+    let word = Client::with(ctx.client_id(), word_of).expect("the feed is connected");
+    // SAFETY: the server neither frees a client during its command, nor leaves it to an I/O thread.
+    unsafe {
+        let master = *word & MASTER;
+        *word &= !master;
+        assert!(master.is_power_of_two() && !ctx.is_from_feed(), "the flag of a master is one of these bits");
+        let result = read();
+        *word |= master;
+        result
+    }
 }
 
 /// Whether the server has blocked the client, has postponed its command, or serves others in the middle of that
