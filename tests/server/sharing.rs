@@ -395,6 +395,22 @@ fn a_local_user_is_a_difference_until_the_other_nodes_have_one_of_that_name() {
 }
 
 #[test]
+fn a_node_keeps_each_of_several_local_users() {
+    let _serial = serial(seconds(60));
+    let own = "--user probe on >one +ping --user exporter on >two +info --user other on >three +ping";
+    let setup = Setup::with_module().server_arguments(own).module_argument("share-config=yes");
+    let mut server = Server::start(setup.module_argument("local-user=probe exporter"));
+    assert!(server.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    wait_for("shared users", PATIENCE, || server.field("raft_config_shared") == "yes");
+    ok(&mut server.connect(), "ACL SETUSER app");
+    assert_eq!(server.connect().run("ACL DELUSER other").integer(), 1);
+    server.kill();
+    server.restart();
+    server.wait_leading();
+    assert_eq!(users(&mut server.connect()), ["app", "default", "exporter", "probe"]);
+}
+
+#[test]
 fn a_node_that_differs_is_shown_and_does_not_lead() {
     let _serial = serial(seconds(180));
     let mut cluster = start(3, &[]);

@@ -194,7 +194,8 @@ fn check_login(shared: &State, settings: &Settings) -> Result<(), String> {
     let (name, password) = settings.credentials()?.unwrap_or_else(|| ("default".into(), String::new()));
     let hash = rules::of_password(password.as_bytes());
     let user = shared.users.get(name.as_bytes()).filter(|user| rules::is_on(&user.rules));
-    if name == settings.local_user || user.is_some_and(|user| rules::accepts(&user.rules, &[&hash])) {
+    let is_local = settings.local_user.split(' ').any(|local| local == name);
+    if is_local || user.is_some_and(|user| rules::accepts(&user.rules, &[&hash])) {
         return Ok(());
     }
     Err(format!(

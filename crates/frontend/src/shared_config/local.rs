@@ -26,7 +26,7 @@ pub struct Local {
     /// The rules that every user has besides its own.
     granted: &'static [&'static str],
     /// `raft.local-user`.
-    own_user: Option<Word>,
+    own_users: BTreeSet<Word>,
     refused_users: BTreeSet<Word>,
     refused_settings: BTreeSet<String>,
     /// Users whose deletion would close a connection before its reply, each with whether it is due.
@@ -34,11 +34,11 @@ pub struct Local {
 }
 
 impl Local {
-    pub fn new(granted: &'static [&'static str], own_user: &str) -> Local {
+    pub fn new(granted: &'static [&'static str], own_users: &str) -> Local {
         Local {
             state: State::default(),
             granted,
-            own_user: (!own_user.is_empty()).then(|| own_user.into()),
+            own_users: own_users.split_ascii_whitespace().map(Word::from).collect(),
             refused_users: BTreeSet::new(),
             refused_settings: BTreeSet::new(),
             spared: BTreeMap::new(),
@@ -59,7 +59,7 @@ impl Local {
     }
 
     pub fn is_own_user(&self, user: &[u8]) -> bool {
-        self.own_user.as_deref() == Some(user)
+        self.own_users.contains(user)
     }
 
     /// Until [`Local::delete_spared`], these users lose their rights instead of being deleted.
@@ -343,7 +343,7 @@ impl Local {
     pub fn values_of_shared_users(&self) -> Values {
         let shared = if self.refused_users.is_empty() { AS_SHARED } else { NOT_AS_SHARED };
         // Only the name counts: all nodes may have such a user for their probes, each with its own password.
-        let own = format!("'{}'", self.own_user.as_deref().unwrap_or_default().escape_ascii());
+        let own = format!("'{}'", Vec::from_iter(self.own_users.iter().cloned()).join(&b' ').escape_ascii());
         [(USERS.into(), shared.into()), (format!("{USERS} of the node"), own)].into()
     }
 }

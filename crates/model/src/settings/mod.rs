@@ -544,8 +544,8 @@ settings! {
     share_config: ShareConfig, "share-config", choice(0, &["auto", "yes", "no"], &[]);
     /// Values that this node uses in place of the shared ones, as `name=value` pairs.
     override_config: String, "override-config", text("", Syntax::Any);
-    /// A user that this node keeps as its own files define it, although users are shared; empty = none.
-    local_user: String, "local-user", text("", Syntax::OptionalWord), immutable;
+    /// The users that this node keeps as its own files define them, although users are shared.
+    local_user: String, "local-user", text("", Syntax::Words), immutable;
     /// User of the connection that asks to join.
     cluster_user: String, "cluster-user", text("default", Syntax::NotEmpty);
     /// Password of that user.

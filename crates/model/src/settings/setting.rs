@@ -63,6 +63,8 @@ pub enum Syntax {
     Word,
     /// Like [`Word`](Syntax::Word), or empty.
     OptionalWord,
+    /// Any number of words, separated by blanks.
+    Words,
     /// `host:port`, or empty to derive the address.
     OptionalAddress,
     /// Like [`OptionalAddress`](Syntax::OptionalAddress), but not a wildcard address.
@@ -84,6 +86,7 @@ impl Syntax {
             Syntax::NotEmpty => !text.is_empty(),
             Syntax::Word => !text.is_empty() && is_word(),
             Syntax::OptionalWord => is_word(),
+            Syntax::Words => text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' '),
             Syntax::OptionalAddress | Syntax::OptionalAnnounced if text.is_empty() => true,
             Syntax::OptionalAddress => return check_address(text, HostPort::parse),
             Syntax::OptionalAnnounced => return check_address(text, HostPort::parse_announced),
@@ -197,6 +200,7 @@ impl Setting {
             Kind::Number { min, max, unit, .. } => unit.range(min, max),
             Kind::Text { syntax: Syntax::Any, .. } => "text without a zero byte".to_owned(),
             Kind::Text { syntax: Syntax::Word | Syntax::OptionalWord, .. } => "one word of printable ASCII".to_owned(),
+            Kind::Text { syntax: Syntax::Words, .. } => "words of printable ASCII, separated by blanks".to_owned(),
             Kind::Text { syntax: Syntax::NotEmpty, .. } => "text that is not empty".to_owned(),
             Kind::Text { syntax: Syntax::OptionalAddress, .. } => {
                 "host:port, as in 10.0.0.1:6379, db1.example.org:6379 or [::1]:6379".to_owned()
