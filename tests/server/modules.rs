@@ -1,6 +1,6 @@
 //! Other modules keep the guarantees. `tests/other-module/` stands in for those that Redis and Valkey ship.
 
-use crate::digest::slices::{counters, wait_for_agreement};
+use crate::digest::slices::{counters, has_reported, wait_for_agreement};
 use crate::restore::restore;
 use cluster::hand_over::{in_time, until_in_time};
 use cluster::{
@@ -257,9 +257,7 @@ fn slices_have_the_values_of_known_types_and_read_them_unnoticed() {
     for key in ["series", "ranking", "filter", "document"] {
         cluster.local(follower, &format!("OTHER.STRAY {key}"));
         let text = format!("key \"{key}\" of database 0 is changed");
-        wait_for("the key's name", PATIENCE, || {
-            cluster.field(leader, "raft_digest_last_difference").ends_with(&text)
-        });
+        wait_for("the key's name", PATIENCE, || has_reported(&cluster, leader, &text));
         assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
     }
 }

@@ -1,6 +1,6 @@
 //! Vector sets and the servers' newer types are compared by their contents, and in a bounded time.
 
-use super::slices::wait_for_agreement;
+use super::slices::{has_reported, wait_for_agreement};
 use super::{compare, stray_module};
 use crate::effects::send_all;
 use crate::newer_commands::has_command;
@@ -78,7 +78,7 @@ fn slices_compare_the_contents_of_vector_sets_and_arrays() {
         lines.split(';').for_each(|line| write_locally(&cluster, follower, line));
         let key = lines.split(' ').nth(1).expect("a key");
         let text = format!("key \"{key}\" of database 0 is changed");
-        wait_for(&text, PATIENCE, || cluster.field(leader, "raft_digest_last_difference").ends_with(&text));
+        wait_for(&text, PATIENCE, || has_reported(&cluster, leader, &text));
         assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
     }
 }
@@ -110,7 +110,7 @@ fn slices_and_forks_compare_bitmaps_path_hashes_and_hashes_with_templates() {
     for (key, line) in strays {
         write_locally(&cluster, follower, line);
         let text = format!("key \"{key}\" of database 0 is changed");
-        wait_for(&text, PATIENCE, || cluster.field(leader, "raft_digest_last_difference").ends_with(&text));
+        wait_for(&text, PATIENCE, || has_reported(&cluster, leader, &text));
         assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
     }
     assert!(connection.run("CONFIG SET raft.digest-interval 0").is_ok());

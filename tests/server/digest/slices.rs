@@ -37,9 +37,18 @@ pub fn wait_for_agreement(cluster: &Cluster, leader: usize) {
     });
 }
 
+/// Whether this node has reported a difference that ends with `text`. Only its log may name the key.
+pub fn has_reported(cluster: &Cluster, node: usize, text: &str) -> bool {
+    let field = cluster.field(node, "raft_digest_last_difference");
+    assert!(!field.contains('"'), "INFO names a key: {field}");
+    let after_key = text.rsplit('"').next().unwrap_or(text);
+    field.ends_with(after_key) && cluster.server_at(node).log_text().contains(text)
+}
+
 fn wait_for_difference(cluster: &Cluster, leader: usize, node: usize, text: &str) {
-    let expected = format!("node {}: {text}", cluster.id(node));
-    wait_for(&expected, PATIENCE, || cluster.field(leader, "raft_digest_last_difference") == expected);
+    wait_for(text, PATIENCE, || has_reported(cluster, leader, text));
+    let field = cluster.field(leader, "raft_digest_last_difference");
+    assert!(field.starts_with(&format!("node {}: ", cluster.id(node))), "{field}");
 }
 
 /// The counters that a comparison must not move.
@@ -124,9 +133,7 @@ fn a_difference_in_any_kind_of_value_is_named_and_equal_values_are_read_unnotice
         }
         let key = lines.split(' ').nth(1).expect("a key");
         let text = format!("key \"{key}\" of database 0 is changed");
-        wait_for("the key's name", PATIENCE, || {
-            cluster.field(leader, "raft_digest_last_difference").ends_with(&text)
-        });
+        wait_for("the key's name", PATIENCE, || has_reported(&cluster, leader, &text));
         assert_eq!(connection.run(&format!("DEL {key}")).integer(), 1);
     }
     assert_eq!(cluster.field(follower, "raft_dataset_differs"), "no");

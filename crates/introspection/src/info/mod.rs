@@ -109,7 +109,7 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add("digest_equal_nodes", status.comparison.equal);
     fields.add("digest_different_nodes", status.comparison.different);
     let slices = &status.comparison.slices;
-    fields.add("digest_last_difference", &slices.difference);
+    fields.add("digest_last_difference", without_keys(&slices.difference));
     fields.add("digest_rounds", slices.rounds);
     fields.add("digest_skipped", slices.skipped);
     fields.add("digest_round_keys", slices.round_keys);
