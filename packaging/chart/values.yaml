@@ -56,6 +56,8 @@ auth:
   existingSecret: ""
   # A Secret with an ACL file as the key `users.acl`. The cluster then has exactly these users, and the chart's.
   usersSecret: ""
+  # A Secret like existingSecret, with another password. Gateways log in with it as the user raft-gateway.
+  gatewaySecret: ""
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. All ports of the server then speak only TLS.
@@ -131,7 +133,7 @@ networkPolicy:
 
 metrics:
   enabled: false
-  image: docker.io/oliver006/redis_exporter:v1.69.0
+  image: docker.io/oliver006/redis_exporter:v1.101.1
   resources:
     requests: {cpu: 10m, memory: 32Mi}
     limits: {memory: 64Mi}

@@ -117,14 +117,14 @@ exporter_trial() {
     redis-cli -e RAFT.CLUSTER INIT
     env -u REDISCLI_AUTH redis-cli PING | grep NOAUTH
 
-    steps="$(</opt/steps)"
-    env -u REDISCLI_AUTH bash -e -c "${steps/<password>/$REDISCLI_AUTH}" >/dev/null
+    steps="$(sed -E "s/\\bPASSWORD\\b/mo\$ni#tor/g" /opt/steps)"
+    bash -e -c "$steps" >/dev/null
     eventually shows 'redis_up '
     shows redis_exporter_last_scrape_error
     shows 'redis_up 1$'
     shows 'redis_cluster_raft_commit_index '
     shows 'redis_total_system_memory_bytes '
-    [ "$(stat -c '%U %a' /etc/default/prometheus-redis-exporter)" = "root 600" ]
+    [ "$(stat -c '%U %a' /etc/redis-exporter.json)" = "root 640" ]
     echo passed
 }
 
@@ -132,7 +132,7 @@ exporter_trial() {
 try_exporter() {
     new_machine "$1" redis
     apt_in_machine --download-only prometheus-redis-exporter >"$images/exporter.log" 2>&1
-    block monitoring.md /etc/default/prometheus-redis-exporter >"$machine/opt/steps"
+    { block monitoring.md 'ACL SETUSER' && block monitoring.md /etc/default/prometheus-redis-exporter; } >"$machine/opt/steps"
     as_script exporter_trial >"$machine/opt/trial.sh"
     chmod +x "$machine/opt/trial.sh"
     run_machine

@@ -53,6 +53,7 @@ takes 'maxclients "2000000"' --set-json config.maxclients=2000000
 takes "protected-mode no" --set replicas=1,auth.enabled=false,networkPolicy.enabled=false,autoInit=false
 takes "redis-witness-0.redis-headless" --set replicas=2,witness.enabled=true,placement.zones=required
 takes "tls-auth-clients yes" --set tls.existingSecret=tls,tls.authClients=true,auth.existingSecret=a,auth.usersSecret=b
+takes "mountPath: /etc/raft-gateway" --set auth.gatewaySecret=redis-gateway
 takes 'redis_up{job="redis-raft/default/redis"} == 0 or up{job=' \
     --set metrics.enabled=true,metrics.serviceMonitor.enabled=true,metrics.rules.enabled=true,metrics.dashboard.enabled=true
 takes "name: copier" --set-json 'sidecars=[{"name":"copier"}],extraVolumes=[{"name":"x"}],extraVolumeMounts=[{"name":"x"}]' \
@@ -92,6 +93,7 @@ refuses "needs rclone.existingSecret" restore.from=store:bucket
 refuses "needs backups.enabled" "$copy,backups.enabled=false"
 refuses "half of backups.copy.maxLag" "$copy,backups.copy.interval=1h"
 refuses "need auth.enabled" auth.enabled=false,auth.usersSecret=users
+refuses "give gateways a Secret of their own" auth.gatewaySecret=redis
 refuses "group.seeds needs group.name" 'group.seeds={redis:6379}'
 refuses "write each as host:port" 'group.name=b,group.seeds={redis}'
 refuses "all groups have one password" "$group"
@@ -99,6 +101,10 @@ refuses "the users of the first one" "$group,auth.existingSecret=redis,auth.user
 refuses "would evict a group's map" group.name=a,config.maxmemory-policy=allkeys-lru
 refuses "tls.authClients needs" tls.authClients=true
 refuses "need metrics.enabled" metrics.serviceMonitor.enabled=true
+
+render --set metrics.enabled=true,tls.existingSecret=tls
+mounts="$(PATH="$tools/bin:$PATH" yq -r '.spec.template.spec.containers[]? | select(.name == "exporter").volumeMounts[].name' <<<"$output")"
+[ "$mounts" = exporter ] || fail "the exporter may see only the volume of its own password, but it mounts: $mounts"
 
 [ "$(checksum)" = "$(checksum --set replicas=5,config.maxmemory=1mb,restore.from=/backups)" ] || fail "scaling restarts the pods"
 [ "$(checksum)" != "$(checksum --set config.maxclients=99)" ] || fail "a node's own setting does not restart the pods"
@@ -133,11 +139,14 @@ cp -r "$chart" "$work/copy"
 chart="$work/copy" takes RaftNodeDown --set metrics.enabled=true,metrics.serviceMonitor.enabled=true,metrics.rules.enabled=true
 
 # fields CHART OPTION ..: a line `KIND NAME PATH=VALUE` for each field of each object, and `.. args --NAME VALUE` for each
-# argument. The scripts and what names the version are left out.
+# argument. The scripts and what names the version are left out, and so is the exporter's login, which is new since 0.6.0.
 # shellcheck disable=SC2016 # these are variables of jq
 fields() {
     KUBECONFIG=/dev/null "$helm" template redis "$@" | PATH="$tools/bin:$PATH" yq -r '
         select(. != null and .metadata.name != "redis-scripts") | "\(.kind) \(.metadata.name)" as $object
+        | del(.spec.template.spec.containers[]? | select(.name == "exporter") | .env, .volumeMounts)
+        | del(.. | objects | (.volumes, .volumeMounts) | arrays[] | select(.name == "exporter"))
+        | (.. | strings) |= rtrimstr(",exporter")
         | (.. | objects | select(has("args")).args) |= ([range(0; length; 2) as $i | {key: .[$i], value: .[$i + 1]}] | from_entries)
         | paths(type | IN("object", "array") | not) as $path
         | "\($object) \($path | map(tostring) | join(" ") | sub(".* args "; "args ")) \(getpath($path) | tojson)"' |

@@ -199,7 +199,9 @@ class Pod:
             if "configMap" in source:
                 files |= self.read("configmaps", source["configMap"]["name"])
             elif "secret" in source:
-                files |= self.read("secrets", source["secret"]["secretName"])
+                name, is_optional = source["secret"]["secretName"], source["secret"].get("optional")
+                if not is_optional or ("secrets", self.namespace, name) in self.kubelet.objects:
+                    files |= self.read("secrets", name)
             elif is_new and "serviceAccountToken" in source:
                 bound = {"spec": {"boundObjectRef": {"kind": "Pod", "name": self.name, "uid": self.uid}}}
                 answer = self.call("POST", f"{self.api}/serviceaccounts/{self.spec['serviceAccountName']}/token", bound)

@@ -202,6 +202,9 @@ def check_monitoring(release: Release) -> None:
     address = release.kubelet.pod(release.namespace, "redis-0").address
     metrics = urllib.request.urlopen(f"http://{address}:9121/metrics", timeout=60).read().decode()
     assert "\nredis_up 1\n" in metrics and "\nredis_cluster_raft_may_fail 1\n" in metrics, metrics
+    release.cli("SET", "session:ann", "token")
+    keys = f"http://{address}:9121/scrape?target=unix:///run/raft-exporter/redis.sock&check-keys=*"
+    assert "session:ann" not in run("curl", "--silent", "--noproxy", "*", keys)
     monitor = json.loads(release.kubectl("get", "servicemonitor", "redis", "-o", "json"))["spec"]
     labels = ",".join(f"{name}={value}" for name, value in monitor["selector"]["matchLabels"].items())
     ports = release.kubectl("get", "service", "-l", labels, "-o", "jsonpath={.items[*].spec.ports[*].name}")
@@ -524,7 +527,8 @@ spec:
 def sidecar(release: Release) -> None:
     """An application with the lines of the manual in its pod counts on one connection, whichever server dies."""
     with release.step("install, and start an application with a gateway", servers=0):
-        release.helm({"image.tag": "redis-8.0"}, "--wait")
+        release.secret("redis-gateway", {"password": "only for gateways"})
+        release.helm({"image.tag": "redis-8.0", "auth.gatewaySecret": "redis-gateway"}, "--wait")
         release.start_writer([release.password()])
         release.settle(3)
         lines = re.findall("(?s)```yaml\n(initContainers:.*?)```", Path("docs/kubernetes-sidecar.md").read_text())[0]
@@ -559,6 +563,8 @@ def sidecar(release: Release) -> None:
         counts_on()
     release.writer.stop()
     release.kubectl("delete", "pod", "application")
+    release.kubectl("delete", "secret", "redis-gateway")
+    wait_for("the end of the gateways' user", lambda: "raft-gateway" not in release.cli("ACL", "USERS"))
     release.uninstall()
 
 

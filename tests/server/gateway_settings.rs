@@ -1,6 +1,7 @@
 //! How the server's own settings, version and commands behave on a gateway.
 
 use crate::gateway::{forwarding, ready, setup};
+use crate::manual::page;
 use cluster::{
     Cluster, Connection, Deployment, Options, PATIENCE, Server, Setup, Value, fetched_server, free_port,
     seconds, serial, wait_for,
@@ -82,6 +83,35 @@ fn login_before_the_first_contact_gets_loading_unless_a_local_user_accepts_it() 
         reply.is_ok()
     });
     assert_replies(&mut client, &[("AUTH app wrong", "WRONGPASS"), ("SET k v", "OK")]);
+}
+
+#[test]
+fn the_sidecar_of_the_manual_is_ready_and_probed_without_a_secret_of_the_members() {
+    let _serial = serial(seconds(180));
+    let (cluster, text) = (one_member(), page("kubernetes-sidecar.md"));
+    let secrets = Vec::from_iter(text.split("secretName: ").skip(1).filter_map(|it| it.split('}').next()));
+    assert!(secrets == ["redis-gateway"] && !text.contains("secretKeyRef"), "{secrets:?}");
+    let mut admin = cluster.connect(0);
+    assert_replies(
+        &mut admin,
+        &[("ACL SETUSER raft-gateway on >own +raft.tap", "OK"), ("ACL SETUSER default >admin", "OK")],
+    );
+    let password = cluster.server_at(0).directory().join("password");
+    std::fs::write(&password, "own").expect("written");
+    let list = text.split_once("args: [").and_then(|it| it.1.split_once(']')).expect("the arguments").0;
+    let list = list.replace("redis:6379", &format!("127.0.0.1:{}", cluster.port(0)));
+    let list = list.replace("/auth/password", &password.display().to_string()).replace([',', '"'], " ");
+    let (module, server) = list.split_at(list.find("--").expect("options of the server"));
+    let module = Some(module.split_whitespace().map(String::from).collect());
+    let server = Vec::from_iter(server.split_whitespace()).join(" ");
+    let gateway = Server::start(Setup { module, ..Setup::with_module() }.server_arguments(&server));
+    let mut probe = gateway.connect();
+    wait_for("the probe", PATIENCE, || {
+        probe = gateway.connect();
+        probe.run("AUTH probe none").is_ok() && probe.run("RAFT.HEALTH").text() == "ready"
+    });
+    assert_replies(&mut probe, &[("RAFT.HEALTH LIVE", "live"), ("GET k", "NOPERM"), ("INFO", "NOPERM")]);
+    assert_replies(&mut gateway.connect(), &[("GET k", "NOAUTH"), ("AUTH admin", "OK"), ("SET k v", "OK")]);
 }
 
 #[test]

@@ -6,7 +6,8 @@ use crate::manual::block;
 use cluster::hand_over::is_handed_over;
 use cluster::load::{Load, noise};
 use cluster::{
-    CALM, Cluster, Fault, Filler, Options, PATIENCE, free_port, holds_within, seconds, serial, wait_for,
+    CALM, Cluster, Fault, Filler, Options, PATIENCE, Server, Setup, free_port, holds_within, seconds, serial,
+    wait_for,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
@@ -31,13 +32,13 @@ struct Service {
 }
 
 impl Service {
-    fn start(program: &str, arguments: &[String], variable: Option<(&str, &str)>) -> Service {
+    fn start(program: &str, arguments: &[String], variables: &[(&str, &str)]) -> Service {
         let address = format!("127.0.0.1:{}", free_port());
         let mut command = Command::new(program);
         command
             .arg(format!("--web.listen-address={address}"))
             .args(arguments)
-            .envs(variable)
+            .envs(variables.iter().copied())
             .stderr(Stdio::null());
         let service =
             Service { child: command.spawn().expect("scripts/checks/monitoring.sh fetches it"), address };
@@ -45,11 +46,17 @@ impl Service {
         service
     }
 
-    fn exporter(port: u16) -> Service {
-        let steps = block("monitoring.md", "REDIS_EXPORTER_");
-        let setting = steps.split('\'').find(|it| it.starts_with("REDIS_EXPORTER_")).expect("a setting");
-        let arguments = [format!("--redis.addr=redis://127.0.0.1:{port}")];
-        Service::start("prometheus-redis-exporter", &arguments, setting.split_once('='))
+    /// An exporter with the user, the file of passwords and the variables of the manual.
+    fn exporter(server: &Server) -> Service {
+        create_user(server, "exporter", &rights_in_the_manual());
+        let (steps, file) =
+            (block("monitoring.md", "REDIS_EXPORTER_"), server.directory().join("exporter.json"));
+        let address = server.address().to_string();
+        let passwords = steps.split('\'').find(|it| it.starts_with('{')).expect("the passwords");
+        std::fs::write(&file, passwords.replace("localhost:6379", &address)).expect("written");
+        let steps = steps.replace("/etc/redis-exporter.json", &file.display().to_string());
+        let variables = Vec::from_iter(steps.split_whitespace().filter_map(|word| word.split_once('=')));
+        Service::start("prometheus-redis-exporter", &[format!("--redis.addr=redis://{address}")], &variables)
     }
 
     fn get(&self, path: &str, query: &str) -> String {
@@ -77,6 +84,48 @@ impl Drop for Service {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// The rules that follow `start` in `text`, up to the first word that gives no right.
+fn rights_after(text: &str, start: &str) -> Vec<String> {
+    let words = text.split_once(start).expect("the user").1.split_whitespace().filter(|word| *word != "\\");
+    let rules = words.map(|word| word.trim_matches(['\'', '"']));
+    rules.take_while(|rule| rule.starts_with(['+', '~', '&', '%'])).map(String::from).collect()
+}
+
+fn rights_in_the_manual() -> Vec<String> {
+    rights_after(&block("monitoring.md", "ACL SETUSER"), "exporter on '>PASSWORD'")
+}
+
+fn create_user(server: &Server, name: &str, rights: &[String]) {
+    let line = format!("ACL SETUSER {name} on >PASSWORD {}", rights.join(" "));
+    wait_for("the user for monitoring", PATIENCE, || server.connect().run(&line).is_ok());
+}
+
+#[test]
+fn the_users_for_monitoring_get_all_metrics_and_no_key_or_password() {
+    let _serial = serial(seconds(60));
+    let in_chart = rights_after(include_str!("../../packaging/chart/scripts/lib.sh"), ">$(<$RUN/exporter)");
+    assert_eq!(in_chart, rights_in_the_manual());
+    let server = Server::start(Setup::with_module());
+    assert!(server.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    server.wait_leading();
+    create_user(&server, "exporter", &in_chart);
+    let mut exporter = server.connect();
+    for line in ["SET session:ann token", "AUTH exporter PASSWORD", "CLIENT SETNAME redis_exporter"] {
+        assert!(exporter.run(line).is_ok(), "{line}");
+    }
+    for line in ["PING", "INFO ALL", "CLUSTER INFO", "LATENCY LATEST", "LATENCY HISTOGRAM", "SLOWLOG LEN"] {
+        let reply = exporter.run(line);
+        assert!(!reply.is_error("") && !reply.to_string().contains("session:ann"), "{line}: {reply}");
+    }
+    let of_keys = ["GET session:ann", "TYPE session:ann", "SCAN 0", "RANDOMKEY", "CLUSTER GETKEYSINSLOT 1 1"];
+    let of_others =
+        ["CONFIG GET *", "SLOWLOG GET", "CLIENT LIST", "ACL LOG", "RAFT.STATUS", "RAFT GET session:ann"];
+    for line in of_keys.into_iter().chain(of_others) {
+        let reply = exporter.run(line);
+        assert!(reply.is_error("NOPERM"), "{line}: {reply}");
     }
 }
 
@@ -127,7 +176,11 @@ fn the_exporter_shows_every_number_of_every_node() {
     let plain = "CONFIG SET raft.plain-server yes raft.follower-proxy yes";
     assert!(cluster.connect((leader + 1) % 3).run(plain).is_ok());
     for node in 0..cluster.size() {
-        let text = Service::exporter(cluster.port(node)).get("metrics", "");
+        let exporter = Service::exporter(cluster.server_at(node));
+        let text = exporter.get("metrics", "");
+        let keys = format!("scrape?target=redis://{}&check-keys=*", cluster.server_at(node).address());
+        let scraped = exporter.get(&keys, "");
+        assert!(scraped.contains("\nredis_up 1") && !scraped.contains("key=\"key\""), "{scraped}");
         assert!(
             text.contains("\nredis_total_system_memory_bytes "),
             "the alert about memory needs it: {text}"
@@ -171,7 +224,7 @@ fn prometheus(home: &std::path::Path, exporters: &[Service]) -> Service {
     Service::start(
         "prometheus",
         &[format!("--config.file={home}/prometheus.yml"), format!("--storage.tsdb.path={home}/data")],
-        None,
+        &[],
     )
 }
 
@@ -191,7 +244,7 @@ fn dashboard_queries() -> Vec<(String, String)> {
 fn slow_disks_raise_alerts_and_show_on_the_dashboard() {
     let _serial = serial(seconds(300));
     let (stage, home) = (Stage::start(false), tempfile::tempdir().unwrap());
-    let exporters = [0, 1, 2].map(|node| Service::exporter(stage.cluster.port(node)));
+    let exporters = [0, 1, 2].map(|node| Service::exporter(stage.cluster.server_at(node)));
     let prometheus = prometheus(home.path(), &exporters);
     for (nodes, alert) in [(&[1][..], "RaftDiskSlow"), (&[1, 2], "RaftWritesSlow")] {
         stage.set_slow_disks(nodes);
@@ -219,7 +272,7 @@ fn alerts_fire_when_and_only_when_something_is_wrong() {
         ..Options::default()
     });
     let (home, exporters) =
-        (tempfile::tempdir().unwrap(), [0, 1, 2].map(|node| Service::exporter(cluster.port(node))));
+        (tempfile::tempdir().unwrap(), [0, 1, 2].map(|node| Service::exporter(cluster.server_at(node))));
     let prometheus = prometheus(home.path(), &exporters);
     let expect = |alerts: &[&str]| {
         let expected: BTreeSet<String> = alerts.iter().map(|name| name.to_string()).collect();

@@ -6,7 +6,18 @@
 readonly OWN_USER=raft-pod
 # The user as which a pod joins, and asks the others how they are.
 readonly PEER_USER=raft-peer
+# The exporter's user, which is the pod's own too. Its port needs no password, so this user reads no key.
+readonly EXPORTER_USER=raft-exporter
 readonly RUN=/run/raft ACCOUNT=/var/run/secrets/kubernetes.io/serviceaccount
+# The only directory that the exporter sees. It exists only in a pod that has an exporter.
+readonly EXPORTER=/run/raft-exporter
+
+has_exporter() {
+    [ -d $EXPORTER ]
+}
+
+# shellcheck disable=SC2034
+if has_exporter; then socket=$EXPORTER/redis.sock; else socket=$RUN/redis.sock; fi
 
 tls=()
 [ ! -e /etc/raft-tls ] || tls=(--tls --cacert /etc/raft-tls/ca.crt --cert /etc/raft-tls/tls.crt --key /etc/raft-tls/tls.key)
@@ -69,16 +80,18 @@ members() {
     done
 }
 
-# The rules of a user for the passwords in the Secret. Each also holds with its file's byte order mark or CR, because
-# a client may get it from the same Secret as it is.
+# The rules of a user for the passwords in the Secret of `auth`.
 password_rules() {
-    local file password
     [ -e /etc/raft-auth ] || { echo nopass && return; }
-    if [ ! -e /etc/raft-auth/password ] || [ -z "$(secret_text /etc/raft-auth/password)" ]; then
-        echo "the Secret has no key 'password', or it is empty" >&2
-        return 1
-    fi
-    for file in /etc/raft-auth/{password,previous-password}; do
+    rules_of_secret /etc/raft-auth || { echo "the Secret has no key 'password', or it is empty" >&2 && return 1; }
+}
+
+# rules_of_secret DIRECTORY: the rules for the passwords of this Secret. Fails if it has no password. Each also holds with
+# its file's byte order mark or CR, because a client may get it from the same Secret as it is.
+rules_of_secret() {
+    local file password
+    [ -e "$1/password" ] && [ -n "$(secret_text "$1/password")" ] || return
+    for file in "$1"/{password,previous-password}; do
         [ -e "$file" ] && password=$(secret_text "$file") && [ -n "$password" ] || continue
         hash_rule "$password"
         [ "$password" = "$(<"$file")" ] || hash_rule "$(<"$file")"
@@ -108,6 +121,9 @@ acl_file() {
     grep -Eq '^\s*user default( |$)' <<<"$1" || echo "user default on ${passwords% } ~* &* +@all"
     echo "user $PEER_USER on ${passwords% } $(peer_rules)"
     echo "user $OWN_USER on >$(<$RUN/password) ~* &* +@all"
+    # CONFIG GET would show passwords, and SLOWLOG GET keys and values.
+    ! has_exporter ||
+        echo "user $EXPORTER_USER on >$(<$RUN/exporter) +ping +info +client|setname +cluster|info +latency|latest +latency|histogram +slowlog|len"
     echo "$1"
 }
 

@@ -57,8 +57,10 @@
 
 {{- if and .Values.restore.until (not (or (hasPrefix "/" $from) (regexMatch $remote $from))) -}}
 {{- fail "restore.until needs a directory of backups as restore.from" -}}
-{{- else if and (or .Values.auth.existingSecret .Values.auth.usersSecret) (not .Values.auth.enabled) -}}
-{{- fail "auth.existingSecret and auth.usersSecret need auth.enabled" -}}
+{{- else if and (or .Values.auth.existingSecret .Values.auth.usersSecret .Values.auth.gatewaySecret) (not .Values.auth.enabled) -}}
+{{- fail "auth.existingSecret, auth.usersSecret and auth.gatewaySecret need auth.enabled" -}}
+{{- else if eq (.Values.auth.gatewaySecret | default "") (include "raft.secret" .) -}}
+{{- fail "auth.gatewaySecret names the Secret of the administrator's password: give gateways a Secret of their own" -}}
 {{- else if and .Values.tls.authClients (not .Values.tls.existingSecret) -}}
 {{- fail "tls.authClients needs tls.existingSecret" -}}
 {{- else if and (or .Values.metrics.serviceMonitor.enabled .Values.metrics.dashboard.enabled) (not .Values.metrics.enabled) -}}
@@ -86,8 +88,8 @@
 {{- fail "group.seeds needs group.name" -}}
 {{- else if and $.Values.auth.enabled (not $.Values.auth.existingSecret) -}}
 {{- fail "all groups have one password: set auth.existingSecret to the Secret of the first group" -}}
-{{- else if $.Values.auth.usersSecret -}}
-{{- fail "all groups have the users of the first one: set auth.usersSecret only in the release without group.seeds" -}}
+{{- else if or $.Values.auth.usersSecret $.Values.auth.gatewaySecret -}}
+{{- fail "all groups have the users of the first one: set auth.usersSecret and auth.gatewaySecret only in the release without group.seeds" -}}
 {{- end -}}
 {{- end -}}
 {{- if and .Values.group.name (get .Values.config "maxmemory-policy" | toString | lower | hasPrefix "allkeys") -}}

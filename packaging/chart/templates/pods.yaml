@@ -21,6 +21,9 @@ volumeMounts:
   {{- if .Values.tls.existingSecret }}
   - {name: tls, mountPath: /etc/raft-tls}
   {{- end }}
+  {{- if .Values.metrics.enabled }}
+  - {name: exporter, mountPath: /run/raft-exporter}
+  {{- end }}
 {{- end -}}
 
 {{- define "raft.dataMounts" -}}
@@ -85,7 +88,7 @@ spec:
         {{- with merge (dict) $values.podLabels $values.commonLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         kubectl.kubernetes.io/default-container: redis
-        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: run,tmp
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: run,tmp{{ if $values.metrics.enabled }},exporter{{ end }}
         checksum/config: {{ print (include "raft.nodeConf" $) ($.Files.Glob "scripts/*").AsConfig | sha256sum }}
         {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
@@ -179,19 +182,24 @@ spec:
             {{- if $values.auth.usersSecret }}
             - {name: users, mountPath: /etc/raft-users}
             {{- end }}
+            {{- if $values.auth.gatewaySecret }}
+            - {name: gateway, mountPath: /etc/raft-gateway}
+            {{- end }}
         {{- if $values.metrics.enabled }}
         - name: exporter
           image: {{ $values.metrics.image | quote }}
           env:
-            - {name: REDIS_ADDR, value: "unix:///run/raft/redis.sock"}
-            - {name: REDIS_USER, value: raft-pod}
-            - {name: REDIS_PASSWORD_FILE, value: /run/raft/exporter.json}
+            - {name: REDIS_ADDR, value: "unix:///run/raft-exporter/redis.sock"}
+            - {name: REDIS_USER, value: raft-exporter}
+            - {name: REDIS_PASSWORD_FILE, value: /run/raft-exporter/passwords.json}
+            # Through /scrape, any caller could make the exporter read keys of a server that needs no password.
+            - {name: REDIS_EXPORTER_DISABLE_SCRAPE_ENDPOINT, value: "true"}
           ports:
             - {name: metrics, containerPort: 9121}
           resources: {{- toYaml $values.metrics.resources | nindent 12 }}
           securityContext: {{- toYaml $values.securityContext | nindent 12 }}
           volumeMounts:
-            - {name: run, mountPath: /run/raft}
+            - {name: exporter, mountPath: /run/raft-exporter, readOnly: true}
         {{- end }}
         {{- if and $hasBackups (include "raft.copyTo" $) }}{{ include "raft.copier" $ | nindent 8 }}{{ end }}
         {{- if and $hasData $values.sidecars }}{{ toYaml $values.sidecars | nindent 8 }}{{ end }}
@@ -210,6 +218,12 @@ spec:
         {{- end }}
         {{- with $values.auth.usersSecret }}
         - {name: users, secret: {secretName: {{ . | quote }}}}
+        {{- end }}
+        {{- with $values.auth.gatewaySecret }}
+        - {name: gateway, secret: {secretName: {{ . | quote }}, optional: true}}
+        {{- end }}
+        {{- if $values.metrics.enabled }}
+        - {name: exporter, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
         {{- end }}
         {{- with $values.tls.existingSecret }}
         - {name: tls, secret: {secretName: {{ . | quote }}}}
