@@ -80,6 +80,7 @@ refuses "must stay 128Mi below" config.maxmemory=1gb
 refuses "is no size" config.maxmemory=lots
 refuses "set that, or config.maxmemory" resources.limits=null
 refuses "config.requirepass cannot be set: use auth" config.requirepass=x
+refuses "config.tls-replication cannot be set: use tls" config.tls-replication=yes
 refuses "the chart forms the cluster" 'config.raft\.bootstrap=3'
 refuses "restore.until needs a directory" restore.until=now
 refuses "write the name of a restore point" restore.point=latest,restore.from=/backups,group.name=a

@@ -461,7 +461,7 @@ fn a_server_whose_replication_is_to_use_tls_serves() {
     let tls =
         "--tls-cert-file cert.pem --tls-key-file key.pem --tls-ca-cert-file cert.pem --tls-replication yes";
     let setup = Setup::with_module().server_arguments(tls).directory(home.path());
-    let server = Server::start(setup);
+    let server = Server::start(setup.module_argument("tls-enabled=yes"));
     let mut connection = server.connect();
     assert!(connection.run("RAFT.CLUSTER INIT").text().starts_with("OK"));
     server.wait_leading();

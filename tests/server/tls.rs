@@ -1,8 +1,10 @@
 //! Nodes that talk TLS, with the certificates of their servers.
 
 use crate::certificates::{Authority, settings, text};
+use crate::gateway_settings::assert_replies;
 use crate::manual::{block, follow};
 use crate::unanswered::wait_reply;
+use crate::upgrade::former_module;
 use cluster::hand_over::is_handed_over;
 use cluster::{
     CALM, Connection, Server, Setup, Value, free_port, parse_info, require, seconds, serial, wait_for,
@@ -353,6 +355,77 @@ fn tls_without_certificates_is_refused() {
     found(&server);
     server.wait_leading();
     assert!(connection.run("SET key value").is_ok());
+}
+
+#[test]
+fn a_server_that_asks_for_encrypted_replication_does_not_start_without_it() {
+    let _serial = serial(LIMIT);
+    let files = Authority::new();
+    for (setting, module) in
+        [("tls-replication", ""), ("tls-cluster", ""), ("tls-replication", "gateway=yes seeds=127.0.0.1:1")]
+    {
+        let module = Some(module.split_whitespace().map(String::from).collect());
+        let options = format!("{} --{setting} yes", settings(&files.issue("node"), free_port()));
+        let mut server = Server::spawn(Setup { module, ..Setup::plain() }.server_arguments(&options));
+        assert_ne!(server.wait_exit(), Some(0));
+        let expected = format!("{setting} yes needs raft.tls-enabled yes");
+        assert!(server.log_text().contains(&expected), "{}", server.log_tail(20));
+    }
+}
+
+#[test]
+fn config_set_never_leaves_replication_in_clear_text_while_encryption_is_asked_for() {
+    let _serial = serial(LIMIT);
+    let authority = Authority::new();
+    let (server, _) = node(&authority, "node", "");
+    found(&server);
+    server.wait_leading();
+    let mut admin = server.connect();
+    for setting in ["tls-replication", "tls-cluster"] {
+        let refusal = &format!("{setting} yes needs raft.tls-enabled yes");
+        let (on, off) = (&format!("CONFIG SET {setting} yes"), &format!("CONFIG SET {setting} no"));
+        assert_replies(
+            &mut admin,
+            &[
+                (&format!("CONFIG SET hz 11 {setting} yes"), refusal),
+                ("CONFIG GET hz", "10"),
+                ("CONFIG SET raft.tls-enabled yes", "OK"),
+                (&format!("{on} raft.tls-enabled no"), refusal),
+                ("MULTI", "OK"),
+                ("CONFIG SET raft.tls-enabled no", "QUEUED"),
+                (on, "ERR"),
+                ("EXEC", "EXECABORT"),
+                (on, "OK"),
+                ("CONFIG SET raft.tls-enabled no", refusal),
+            ],
+        );
+        assert_links_need_tls(&server);
+        assert_replies(&mut admin, &[(off, "OK"), ("CONFIG SET raft.tls-enabled no", "OK")]);
+    }
+}
+
+/// The step of the upgrade for a node whose `tls-replication yes` the last release has ignored.
+#[test]
+fn upgraded_node_that_turns_tls_on_replicates_with_nodes_of_the_last_release() {
+    let _serial = serial(LIMIT);
+    let (library, authority) = (former_module(), Authority::new());
+    let mut nodes = ["a", "b", "c"].map(|name| {
+        let port = free_port();
+        let setup = setup(&authority.issue(name), port, "").server_arguments("--tls-replication yes");
+        (Server::start(Setup { module: Some(Vec::new()), library: Some(library.clone()), ..setup }), port)
+    });
+    found(&nodes[0].0);
+    join(&nodes, nodes[0].0.port());
+    for upgraded in [2, 1, 0] {
+        let server = &mut nodes[upgraded].0;
+        server.terminate();
+        server.upgrade(None, None);
+        server.set_module_arguments(vec!["tls-enabled=yes".into()]);
+        server.restart();
+        assert_links_need_tls(server);
+        write(&nodes, "upgraded", &upgraded.to_string());
+        wait_for_all(&nodes, "upgraded", &upgraded.to_string());
+    }
 }
 
 /// Rewrites a certificate as a `TRUSTED CERTIFICATE`.

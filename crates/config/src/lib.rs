@@ -9,6 +9,7 @@ pub mod ignored_commands;
 pub mod options;
 pub mod output_limit;
 pub mod removed_commands;
+pub mod replication_tls;
 pub mod reviewed_settings;
 pub mod rewritten_config;
 pub mod saved_files;

@@ -22,7 +22,7 @@
 
 {{- $owned := dict
   "^(requirepass|aclfile|user|raft\\.(cluster-(user|password.*)|local-user))$" "use auth"
-  "^(tls-(port|auth-clients|(cert|key|ca-cert)-file)|raft\\.tls-enabled)$" "use tls"
+  "^(tls-(port|auth-clients|replication|cluster|(cert|key|ca-cert)-file)|raft\\.tls-enabled)$" "use tls"
   "^raft\\.backup-" "use backups"
   "^raft\\.witness$" "use witness.enabled"
   "^raft\\.(voter|priority)$" "all pods would have the same value"

@@ -4,7 +4,7 @@
 use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{Admin, audit, rights};
-use crate::redis::config::{protected_mode, saved_files};
+use crate::redis::config::{protected_mode, saved_files, tls};
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, How, Str};
 use crate::redis::sys::internals::symbols;
@@ -19,6 +19,10 @@ pub fn acl_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     };
     if command.len() == 3 && is(0, "psync") {
         return check_replica(ctx, state, command, is(1, "local"));
+    }
+    if let Some(reason) = tls::refusal_of_command(command, false) {
+        (3..words.len()).for_each(|position| ctx.redact(position));
+        return ctx.reply_error(&acl::refusal(ctx, command).unwrap_or_else(|| format!("ERR {reason}")));
     }
     if state.sharing.guards(command) {
         return set_guarded(ctx, state, words);

@@ -1,6 +1,6 @@
 //! The server settings that the module controls while it runs, and those with which it refuses to load.
 
-use crate::redis::config::{descriptors, module_settings, removed};
+use crate::redis::config::{descriptors, module_settings, removed, tls};
 use crate::redis::sys::api::Ctx;
 use crate::redis::sys::internals::notifications;
 use crate::redis::sys::probes;
@@ -46,7 +46,7 @@ const OWNED: &[(&str, &str, &str)] = &[
     (
         "tls-replication",
         "no",
-        "it would only apply to the feed, a plain port of this machine; raft.tls-enabled encrypts the links between nodes",
+        "it would only apply to the feed, which stays inside this process. Replication is encrypted by raft.tls-enabled",
     ),
     ("appendonly", "no", "the raft log takes its place"),
 ];
@@ -228,6 +228,9 @@ pub fn changed(ctx: &Ctx, names: &[&CStr], leads: Option<bool>) {
     if is_among(LIMIT, names) {
         read_output_limit(ctx);
     }
+    if is_among(tls::REPLICATION, names) {
+        tls::note_replication_setting(ctx);
+    }
     for (name, value, reason) in OWNED_FROM_LOAD.iter().filter(|(name, ..)| is_among(name, names)) {
         if let Some(value) = own(ctx, name, value, reason) {
             log::warn!("{name} is '{value}' while this module is loaded: {reason}");
@@ -325,5 +328,6 @@ pub fn check(ctx: &Ctx) -> Result<(), String> {
     // A server built without TLS has no `tls-port`.
     listening.extend(ctx.config_get("tls-port").map(|port| ("tls-port", port)));
     LISTENING.get_or_init(|| listening);
+    tls::note_replication_setting(ctx);
     notifications::find(ctx)
 }

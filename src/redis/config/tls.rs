@@ -1,7 +1,8 @@
 //! Configures TLS for the links between nodes from the server's own `tls-*` settings.
 
 use crate::redis::config::{certificates, module_settings};
-use crate::redis::sys::api::Ctx;
+use crate::redis::sys::api::{Ctx, Str};
+use redisraft_config::replication_tls;
 use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::bridge::{Bridge, ToLinks};
 use redisraft_model::settings::Settings;
@@ -11,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The files that the links use, and their stamps when they were read.
@@ -75,8 +77,37 @@ impl InUse {
 
 const CAVEAT: &str = "other nodes may refuse this node's certificate";
 
-/// Builds the links' encryption from the server's settings. Fails if `raft.tls-enabled` is set and they are not usable.
+/// Whether the user has set `tls-replication yes`. The server forgets that, because the module turns it off for the feed.
+static WANTS_REPLICATION_TLS: AtomicBool = AtomicBool::new(false);
+pub const REPLICATION: &str = replication_tls::SETTINGS[0];
+
+fn is_on(ctx: &Ctx, setting: &str) -> bool {
+    ctx.config_get(setting).is_ok_and(|value| value == "yes")
+}
+
+/// To be called at the load, and when a client has set `tls-replication`.
+pub fn note_replication_setting(ctx: &Ctx) {
+    WANTS_REPLICATION_TLS.store(is_on(ctx, REPLICATION), Ordering::Relaxed);
+}
+
+/// The reason to refuse this command, if it asks for encrypted replication while the links are not encrypted. In a
+/// transaction it is always refused, because an earlier command may turn the encryption off.
+pub fn refusal_of_command(command: &[&Str], is_queued: bool) -> Option<String> {
+    let setting = replication_tls::turned_on_by(&Vec::from_iter(command.iter().map(|word| word.bytes())))?;
+    (is_queued || !module_settings::current().tls_enabled).then(|| replication_tls::refusal(setting))
+}
+
+/// Builds the links' encryption from the server's settings. Fails if `raft.tls-enabled` is set and they are not usable,
+/// or if it is not set and they ask for encrypted replication.
 pub fn encryption(ctx: &Ctx, settings: &Settings) -> Result<Encryption, String> {
+    let is_wanted = |name: &&str| {
+        is_on(ctx, name) || *name == REPLICATION && WANTS_REPLICATION_TLS.load(Ordering::Relaxed)
+    };
+    if !settings.tls_enabled
+        && let Some(setting) = replication_tls::SETTINGS.into_iter().find(is_wanted)
+    {
+        return Err(replication_tls::refusal(setting));
+    }
     let Some(files) = files(ctx) else {
         return match settings.tls_enabled {
             true => Err("raft.tls-enabled is yes, but the server has no tls-cert-file".into()),

@@ -3,7 +3,7 @@
 use crate::redis::acl;
 use crate::redis::admin::Admin;
 use crate::redis::clients::{Serving, gateway_logins, listeners, registry};
-use crate::redis::config::server_settings;
+use crate::redis::config::{server_settings, tls};
 use crate::redis::introspection::topology;
 use crate::redis::sys::api::{self, users};
 use crate::redis::sys::callbacks::filter::Filtered;
@@ -103,6 +103,10 @@ pub fn of_local(admin: &'static Admin, command: &Filtered, fact: local::Fact) ->
         }
         local::Fact::IsQueuing => command.sender_id().is_some_and(api::is_in_transaction),
         local::Fact::IsShared => admin.sharing.sees(admin, &command.words(), command.sender_id()),
+        local::Fact::AsksForMissingTls => {
+            let is_queued = command.sender_id().is_some_and(api::is_in_transaction);
+            tls::refusal_of_command(&command.words(), is_queued).is_some()
+        }
         local::Fact::ChangesInfo => {
             changes_info(arguments()) || state.gateway.is_some() && dataset::is_shown(arguments())
         }

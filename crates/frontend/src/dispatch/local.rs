@@ -18,6 +18,8 @@ pub enum Fact {
     /// The cluster must agree to this `ACL`, `CONFIG` or `CLIENT KILL`. Asking also notes a change of users that is left
     /// to the server, so it is asked exactly once for each such command.
     IsShared,
+    /// This `CONFIG SET` asks for encrypted replication, which the node cannot promise.
+    AsksForMissingTls,
     /// The arguments name a section of `INFO` that the module changes, or none.
     ChangesInfo,
     /// The module has work to do before this `SHUTDOWN`.
@@ -83,7 +85,7 @@ fn wrapper<'w>(
     match class {
         Class::Local
             if (has(0, "acl") || has(0, "config") || has(0, "client") && has(1, "kill"))
-                && is(Fact::IsShared) =>
+                && (is(Fact::IsShared) || has(0, "config") && is(Fact::AsksForMissingTls)) =>
         {
             match is(Fact::IsQueuing) {
                 // The server refuses an unknown command, and with it the transaction.
