@@ -4,7 +4,7 @@ use std::io::Write;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::Path;
 
-use redisraft_backup::{Backup, BackupError, Catalog, Entries, Folder, Gap, Second};
+use redisraft_backup::{Backup, BackupError, Catalog, Entries, Folder, Gap, Second, Unread};
 use redisraft_model::records::restore_point::{Part, RestorePoint};
 use redisraft_restore::new_cluster::directories_with_backups;
 use redisraft_storage::log::record::{RecordHeader, RecordType};
@@ -21,16 +21,22 @@ use crate::source::{EntryState, Item};
 use crate::text::{self, Output, file_name};
 use crate::time::{self, Clock};
 
-/// The catalog of `directory` if that has backups and no log. Fails if they are of several clusters.
-pub fn instead_of_log(directory: &Path) -> Result<Option<Catalog>, Failure> {
+/// The catalog of `directory` if that has backups and no log, and the files that it skips, which are also reported. Fails
+/// if the backups are of several clusters.
+pub fn instead_of_log(directory: &Path) -> Result<Option<(Catalog, Unread)>, Failure> {
     // A directory that cannot be listed is reported by the reader of logs.
     let clusters = Catalog::clusters(directory).ok().filter(|_| !Log::exists(directory)).unwrap_or_default();
     let mut catalogs = catalogs(directory, clusters)?;
     match &catalogs[..] {
         [Catalog { folders, without_backup, .. }] if folders.is_empty() => {
-            Err(Failure::Damage(damage(&without_backup[0]).join(". ")))
+            Err(Failure::Damage(unread(directory, &catalogs).before(damage(&without_backup[0]).join(". "))))
         }
-        [] | [_] => Ok(catalogs.pop()),
+        [] => Ok(None),
+        [_] => {
+            let unread = unread(directory, &catalogs);
+            unread.summary().inspect(|summary| eprintln!("raftlog-tool: skipped: {summary}"));
+            Ok(catalogs.pop().map(|catalog| (catalog, unread)))
+        }
         _ => Err(name_one(directory, catalogs.iter().flat_map(all_folders))),
     }
 }
@@ -47,6 +53,11 @@ fn catalogs(
 
 fn all_folders(catalog: &Catalog) -> impl Iterator<Item = &Folder> {
     catalog.folders.iter().chain(&catalog.without_backup)
+}
+
+/// The files in `directory` that look like backups, and that none of its `catalogs` reads.
+fn unread(directory: &Path, catalogs: &[Catalog]) -> Unread {
+    Unread::under(directory, &Vec::from_iter(catalogs.iter().flat_map(all_folders)))
 }
 
 /// What is known to be wrong with a folder, without reading all its bytes.
@@ -140,6 +151,8 @@ fn as_record<'e>(file: &'e Path, entry: &'e Entry) -> ReadRecord<'e> {
 struct Report {
     schema: u64,
     folders: Vec<FolderReport>,
+    /// The files that look like backups, and that no restore reads.
+    skipped: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -190,18 +203,24 @@ pub fn run(arguments: &BackupsArguments, output: &mut Output) -> Result<u8, Fail
     let catalogs = catalogs(&arguments.directory, Catalog::clusters(&arguments.directory)?)?;
     let folders = catalogs.iter().flat_map(all_folders);
     let folders = folders.map(|folder| report(folder, arguments)).collect::<Result<Vec<_>, _>>()?;
+    let (unread, directory) = (unread(&arguments.directory, &catalogs), arguments.directory.display());
     if folders.is_empty() {
-        let advice =
-            directories_with_backups(&arguments.directory).map_or(String::new(), |it| format!(": name {it}"));
-        return Err(Failure::Usage(format!("{} has no backups{advice}", arguments.directory.display())));
+        return Err(Failure::Usage(match directories_with_backups(&arguments.directory) {
+            Some(choices) => format!("{directory} has no backups: name {choices}"),
+            None => unread.before(format!("{directory} has no backups")),
+        }));
     }
-    let is_damaged = folders.iter().any(|folder| !folder.damage.is_empty());
+    let skipped = unread.lines();
+    let is_damaged = !skipped.is_empty() || folders.iter().any(|folder| !folder.damage.is_empty());
     let is_unverified = folders.iter().any(|folder| !folder.unverified.is_empty());
     if arguments.format == ReportFormat::Json {
-        serde_json::to_writer(&mut *output.writer, &Report { schema: SCHEMA, folders })?;
+        serde_json::to_writer(&mut *output.writer, &Report { schema: SCHEMA, folders, skipped })?;
         writeln!(output)?;
     } else {
-        folders.iter().try_for_each(|folder| print(folder, arguments.verify, output))?;
+        folders
+            .iter()
+            .try_for_each(|folder| print(folder, arguments.verify && skipped.is_empty(), output))?;
+        skipped.iter().try_for_each(|line| output.styled(text::BAD, &format!("skipped  {line}\n")))?;
     }
     match (is_damaged, is_unverified) {
         (true, _) => Ok(DAMAGE),

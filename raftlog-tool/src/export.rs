@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::{SignedDuration, Timestamp};
-use redisraft_backup::{BackupError, Catalog, Moment, Past, utc};
+use redisraft_backup::{BackupError, Catalog, Moment, Past, Unread, utc};
 use redisraft_model::shared_config::Change;
 use redisraft_restore::past_dump::Progress::Reading;
 use redisraft_storage::log::record::RecordType;
@@ -32,7 +32,7 @@ const MAX_CHOICES: usize = 8;
 pub fn run(arguments: &ExportArguments, output: &mut Output) -> Result<u8, Failure> {
     arguments.until.inspect(|until| time::say(until, "--until"));
     let export = |output: &mut Output, steps: &Steps| match backups::instead_of_log(&arguments.directory)? {
-        Some(catalog) => of_backups(&catalog, arguments, output, steps),
+        Some((catalog, unread)) => of_backups(&catalog, &unread, arguments, output, steps),
         None if arguments.point.is_some() => Err(Failure::Usage(format!(
             "{} has no backups, and only backups list restore points: name a raft.backup-dir",
             arguments.directory.display()
@@ -89,6 +89,7 @@ fn of_log(arguments: &ExportArguments, output: &mut Output, steps: &Steps) -> Re
 /// Exports a moment of a backup directory: the dump before it, and the entries up to it.
 fn of_backups(
     catalog: &Catalog,
+    unread: &Unread,
     arguments: &ExportArguments,
     output: &mut Output,
     steps: &Steps,
@@ -105,7 +106,7 @@ fn of_backups(
             Moment::Entry(backups::only_folder(catalog, directory)?.point(name).map_err(Failure::Usage)?.1)
         }
         (None, None, None) => Moment::Entry(
-            backups::only_folder(catalog, directory)?.checked_end().map_err(backups::with_way_on)?,
+            unread.checked_end(backups::only_folder(catalog, directory)?).map_err(backups::with_way_on)?,
         ),
     };
     let Past { backup, dump, index, entries } = catalog.at(moment).map_err(backups::with_way_on)?;

@@ -58,6 +58,7 @@ impl Failure {
                 BackupError::Damaged { .. }
                 | BackupError::Gap(_)
                 | BackupError::Interrupted { .. }
+                | BackupError::Unread { .. }
                 | BackupError::Diverged { .. },
             ) => DAMAGE,
             Failure::Backup(BackupError::NewerFormat { .. }) => NEWER,

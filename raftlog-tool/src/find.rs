@@ -35,7 +35,7 @@ struct FoundCommand<'r> {
 pub fn run(arguments: &FindArguments, output: &mut Output) -> Result<u8, Failure> {
     let (directory, selection) = (&arguments.directory, &arguments.selection);
     let filter = Filter::new(selection, Some(&arguments.key), false);
-    if let Some(catalog) = backups::instead_of_log(directory)? {
+    if let Some((catalog, _)) = backups::instead_of_log(directory)? {
         let folder = backups::only_folder(&catalog, directory)?;
         selection.say_if_reversed();
         for (flag, given) in [("--since", selection.since), ("--until", selection.until)] {

@@ -96,6 +96,14 @@ fn header(salt: u32, kind: u8, [index, term, length]: [u64; 3], payload_crc: u32
     bytes
 }
 
+/// Whether a file begins with a head. The salt is not needed for this, because only the checksum of the header has it.
+pub(super) fn begins_like_entries(bytes: &[u8]) -> bool {
+    let Some((header, rest)) = bytes.split_at_checked(HEADER_BYTES) else { return false };
+    let payload = rest.get(..LittleEndian::read_u64(&header[17..]) as usize).filter(|it| !it.is_empty());
+    header[0] == HEAD
+        && payload.is_some_and(|it| crc32fast::hash(it) == LittleEndian::read_u32(&header[25..]))
+}
+
 fn record(salt: u32, kind: u8, index: u64, term: u64, payload: &[u8]) -> Vec<u8> {
     [&header(salt, kind, [index, term, payload.len() as u64], crc32fast::hash(payload)), payload].concat()
 }

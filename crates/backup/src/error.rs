@@ -38,6 +38,11 @@ pub enum BackupError {
         "{sign}, so the copy may have been interrupted, and may lack the writes after entry {last}; add the files of the same folder of another node or copy"
     )]
     Interrupted { sign: String, last: u64 },
+    /// The folder can be restored up to entry `last`. The caller names the files, by [`crate::Unread::before`].
+    #[error(
+        "there may be writes after entry {last}; give such files their former names, contents and places, or move them away if they are no backups"
+    )]
+    Unread { last: u64 },
     /// `common` is the entry before `index`, if that can be restored.
     #[error("{} and {} disagree about entry {index}, so they are of two clusters with one id, such as a cluster and its copy; use the backups of only one of them", .files[0].display(), .files[1].display())]
     Diverged { files: [PathBuf; 2], index: u64, common: Option<u64> },
@@ -130,7 +135,7 @@ impl BackupError {
     pub fn last_whole(&self) -> Option<u64> {
         match self {
             BackupError::Gap(gap) => Some(gap.last_whole()),
-            BackupError::Interrupted { last, .. } => Some(*last),
+            BackupError::Interrupted { last, .. } | BackupError::Unread { last } => Some(*last),
             BackupError::Diverged { common, .. } => *common,
             _ => None,
         }

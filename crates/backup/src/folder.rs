@@ -85,7 +85,7 @@ pub struct Folder {
     /// A file may have got its name without a sync after it, so a loss of power may take it away.
     pub(super) needs_sync: bool,
     /// The names that need no other look.
-    seen: HashSet<String>,
+    pub(super) seen: HashSet<String>,
     /// Caches the result of [`Folder::read_clocks`]. The cache is cleared when a file is marked as damaged or repaired.
     clocks: BTreeMap<u64, Second>,
 }

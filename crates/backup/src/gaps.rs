@@ -106,7 +106,7 @@ impl Folder {
     /// As [`Folder::last_entry`], for a restore that was given no end. It also fails if the folder looks like an
     /// interrupted copy. Most tools copy in the order of names, so such a copy has the newest dump and lacks the
     /// entries around it.
-    pub fn checked_end(&self) -> Result<u64, BackupError> {
+    pub(super) fn checked_end(&self) -> Result<u64, BackupError> {
         let (last, folder) = (self.last_entry()?, self.path.display());
         let sign = match (self.gap_before_end(), self.point_after(last)) {
             (Some(gap), _) => format!(

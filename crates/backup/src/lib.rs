@@ -44,6 +44,7 @@ mod scrub;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod unread;
 mod worker;
 mod writer;
 
@@ -53,5 +54,6 @@ pub use directory::{Directory, Mount};
 pub use error::{BackupError, Gap};
 pub use folder::{Backup, Folder, Reach};
 pub use thread::LocalNode;
+pub use unread::Unread;
 pub use worker::{BackupWorker, Source};
 pub use writer::{Dump, Writer};

@@ -78,6 +78,17 @@ impl Name {
         Name::parse(path.file_name()?.to_str()?)
     }
 
+    /// The name of a dump, a file of entries or a restore point that is a part of `text`, as of `log-..entries.gz`. The
+    /// note of a damaged file outlives that file, and is no copy of it.
+    pub fn within(text: &str) -> Option<Name> {
+        let between = |(start, end): (&str, &str)| {
+            let rest = &text[text.rfind(start)?..];
+            Name::parse(&rest[..rest.find(end)? + end.len()])
+        };
+        let kinds = [("backup-", ".rdb"), ("log-", ".entries"), ("point-", ".note")];
+        kinds.into_iter().find_map(between).filter(|_| !text.ends_with(DAMAGED))
+    }
+
     pub fn parse(text: &str) -> Option<Name> {
         let (stem, extension) = text.split_once('.')?;
         let time =
@@ -187,6 +198,15 @@ mod tests {
             assert_eq!(Name::parse(text), None, "{text}");
         }
         assert_eq!(Name::parse(&Name::Entries { first: u64::MAX, salt: 1 }.to_string()), None);
+    }
+
+    #[test]
+    fn a_name_is_found_inside_a_longer_one() {
+        let name = Name::Entries { first: 8, salt: 10 };
+        for text in [format!("{name}.gz"), format!(".{name}.Xq3zTw"), format!("log-old-{name}")] {
+            assert_eq!(Name::within(&text), Some(name), "{text}");
+        }
+        assert_eq!([&format!("{name}{DAMAGED}"), "log-8-a.entries.gz"].map(Name::within), [None; 2]);
     }
 
     #[test]

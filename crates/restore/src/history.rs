@@ -295,7 +295,15 @@ fn too_old(moment: &Moment, miss: &Miss, catalog: Option<&Catalog>) -> Option<To
 fn named(catalog: &Catalog, name: &Path) -> Result<PathBuf, String> {
     let is_latest = name.as_os_str().eq_ignore_ascii_case("latest");
     let found = catalog.backups().filter(|backup| is_latest || backup.path.ends_with(name));
-    let found = found.max_by_key(|backup| backup.time).map(|backup| &backup.path);
+    let found = found.max_by_key(|backup| backup.time);
+    let renamed = catalog.folders.iter().flat_map(Folder::renamed_dumps).max().filter(|_| is_latest);
+    if let Some((_, path)) = renamed.filter(|(time, _)| found.is_none_or(|found| found.time <= *time)) {
+        return Err(format!(
+            "the latest backup is compressed or renamed: unpack {}, or name the backup that you mean",
+            path.display()
+        ));
+    }
+    let found = found.map(|backup| &backup.path);
     // The names of dumps begin with their times.
     let is_meant = |path: &Path| match found {
         Some(found) => {

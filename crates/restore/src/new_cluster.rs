@@ -10,9 +10,9 @@ use crate::job::Restorer;
 use crate::maxmemory::{self, Limit};
 use crate::past::{PAST_FILE, Recipe};
 use crate::past_dump::{self, Observer, Progress};
-use redisraft_backup::{BackupError, Catalog, Folder, Moment, Past, utc};
+use redisraft_backup::{BackupError, Catalog, Folder, Moment, Past, Unread, utc};
 use redisraft_model::bridge::Restored;
-use redisraft_model::records::restore_point::{PointName, RestorePoint};
+use redisraft_model::records::restore_point::{LEFT_OUT, PointName, RestorePoint};
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::roles;
 use redisraft_model::shared_config::{Change, State, rules};
@@ -28,7 +28,7 @@ use std::process::Command;
 const USAGE: &str = "write RAFT.CLUSTER INIT [id] FROM path [TIME time | ENTRY index | POINT name [GROUP name | \
                      SLOTS from-to]] [NOUSERS] [FORCE]";
 const OPTIONS: [&str; 6] = ["time", "entry", "point", "lossless", "nousers", "force"];
-/// An error suggests at most this many directories.
+/// A reply names at most this many directories, or damaged files.
 const MAX_CHOICES: usize = 8;
 
 /// The moment of the backups that is to be restored.
@@ -165,7 +165,7 @@ impl Request {
         let scratch = Scratch::new(node.own_home()?, node.port, &format!("init-{}", self.number))?;
         let mut input = SpoolFile::create(scratch.0.join(PAST_FILE), false)?;
         let (shared, lines) = match self.from.moment {
-            moment if kind.is_dir() => write_backups(&only_cluster(path)?, moment, &mut input, observer)?,
+            moment if kind.is_dir() => write_directory(path, moment, &mut input, observer)?,
             // Opening a named pipe could block for ever.
             _ if !kind.is_file() => return Err(format!("{} is no directory and no dump", path.display())),
             None => write_single_dump(path, &mut input)?,
@@ -228,10 +228,26 @@ fn write_single_dump(path: &Path, input: &mut SpoolFile) -> Result<(State, Vec<S
     ))
 }
 
+/// As [`write_backups`], for the only cluster in `directory`. Both reply and error name the files that are not read.
+fn write_directory(
+    directory: &Path,
+    moment: Option<Wanted>,
+    input: &mut SpoolFile,
+    observer: Observer,
+) -> Result<(State, Vec<String>), String> {
+    let catalog = only_cluster(directory)?;
+    let unread = Unread::under(directory, &[&catalog.folders[0]]);
+    let written = write_backups(&catalog, &unread, moment, input, observer);
+    let (shared, mut lines) = written.map_err(|error| unread.before(error))?;
+    lines.extend(unread.summary().map(|summary| format!("{LEFT_OUT}{summary}")));
+    Ok((shared, lines))
+}
+
 /// Writes the dataset of the wanted moment to `input`. Returns that moment's users and settings, and lines that
 /// describe it. The catalog has one folder.
 pub(super) fn write_backups(
     catalog: &Catalog,
+    unread: &Unread,
     moment: Option<Wanted>,
     input: &mut SpoolFile,
     observer: Observer,
@@ -241,7 +257,7 @@ pub(super) fn write_backups(
         _ => format!("give up the later writes with ENTRY {last_whole}"),
     };
     let wanted = match moment {
-        None => catalog.folders[0].checked_end().map(Moment::Entry),
+        None => unread.checked_end(&catalog.folders[0]).map(Moment::Entry),
         Some(Wanted::Moment(moment)) => Ok(moment),
         Some(Wanted::Point(name)) => Ok(Moment::Entry(catalog.folders[0].point(name)?.1)),
     };
@@ -272,6 +288,12 @@ pub(super) fn write_backups(
     };
     let mut lines = vec![format!("from: {:?} and the entries after it", backup.path), to];
     lines.extend(crate::later_users::follow(&mut shared, &catalog.folders[0], index));
+    // An older dump has stood in for these.
+    let damaged = catalog.backups().filter(|it| (backup.index + 1..=index).contains(&it.index));
+    lines.extend(damaged.map(|it| format!("{LEFT_OUT}{} is damaged", it.path.display())));
+    lines.extend(
+        catalog.folders[0].damaged_files().into_iter().take(MAX_CHOICES).map(|it| format!("{LEFT_OUT}{it}")),
+    );
     Ok((shared, lines))
 }
 
@@ -302,14 +324,16 @@ fn only_cluster(directory: &Path) -> Result<Catalog, String> {
         catalogs.iter().flat_map(|it| it.folders.iter().chain(&it.without_backup)).collect();
     let shown = directory.display();
     let refusal = match folders[..] {
-        [] => format!(
-            "{shown} has no backups: name {}",
-            directories_with_backups(directory).unwrap_or("a copy of a raft.backup-dir, or a dump".into())
-        ),
+        [] => match directories_with_backups(directory) {
+            Some(choices) => format!("{shown} has no backups: name {choices}"),
+            None => Unread::under(directory, &[])
+                .before(format!("{shown} has no backups: name a copy of a raft.backup-dir, or a dump")),
+        },
         [folder] if folder.backups.is_empty() => {
             let advice =
                 format!("{} has no usable dump: add one of another node or copy", folder.path.display());
-            [folder.damaged_files(), vec![advice]].concat().join(". ")
+            Unread::under(directory, &folders)
+                .before([folder.damaged_files(), vec![advice]].concat().join(". "))
         }
         [_] => {
             return Ok(catalogs.into_iter().find(|it| !it.folders.is_empty()).expect("one has the folder"));

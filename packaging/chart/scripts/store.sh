@@ -20,6 +20,12 @@ list_store() {
         { grep -E "^([^ /]+/)?$FILE [0-9]+$" || true; } | sort
 }
 
+# strays_in_store REMOTE: prints the paths in a cluster's folder that list_store leaves out, except for the notes that
+# nodes write beside their backups.
+strays_in_store() {
+    store lsf --files-only --recursive "$1" | { grep -Ev "^([^ /]+/$FILE|.*\.(note|damaged|tmp))$" || true; }
+}
+
 # stamp DATE: prints the date in the format of a dump's name.
 stamp() {
     date -u -d "$1" +%Y%m%dT%H%M%SZ
@@ -30,7 +36,11 @@ stamp() {
 only_folder() {
     local remote=${1%/} folders folder
     [[ ! $remote =~ [/:]$FOLDER$ ]] || { echo "$remote" && return; }
-    folders=$(store lsf --dirs-only --dir-slash=false "$remote") || return
+    folders=$(store lsf --dir-slash=false "$remote") || return
+    if folder=$(grep -E "$FOLDER" <<<"$folders" | grep -Evx "$FOLDER"); then
+        echo "$remote has ${folder//$'\n'/, }, which may be later backups: unpack that, or add a folder to restore.from" >&2
+        return 1
+    fi
     folders=$(grep -Ex "$FOLDER" <<<"$folders") || { echo "$remote has no backups: name what backups.copy.to was" >&2 && return 1; }
     [[ $folders = *$'\n'* ]] || { echo "$remote/$folders" && return; }
     echo "$remote has backups of several clusters. Set restore.from to one of these, and delete all pods:" >&2

@@ -203,6 +203,24 @@ fn restore_from_the_store_joins_the_copies_of_all_pods() {
 }
 
 #[test]
+fn restore_from_the_store_stops_at_a_compressed_file_until_a_time_is_named() {
+    let release = Release::new();
+    release.give_backups(1, LAST_FILE);
+    release.copy(1, "store:redis");
+    release.put("etc/raft/restore-from", "store:redis");
+    let archive = format!("{FOLDER}.tar.gz");
+    for name in [format!("{FOLDER}/redis-1/{LAST_FILE}-c1dc414c.entries.gz"), archive.clone()] {
+        release.put(&format!("store/redis/{name}"), "");
+        let (outputs, restored) = release.prepare("");
+        let file = name.rsplit('/').next().unwrap();
+        assert!(restored.is_empty() && format!("{:?}", outputs[0]).contains(file), "{outputs:?}");
+    }
+    fs::remove_file(release.path(&format!("store/redis/{archive}"))).unwrap();
+    let (outputs, restored) = release.prepare("2026-12-28T07:02:37Z");
+    assert_eq!(restored, [0], "{outputs:?}");
+}
+
+#[test]
 fn group_is_restored_to_a_point_from_its_volume_and_from_the_store() {
     let _serial = serial(seconds(240));
     let release = Release::new();

@@ -1,6 +1,6 @@
 //! Restoring a lost cluster from a copy of its backups: `RAFT.CLUSTER INIT FROM`, and `raftlog-tool export --rdb`.
 
-use super::{listed, lone_node, wait_logged, wait_saved};
+use super::{back_up, listed, lone_node, wait_logged, wait_saved};
 use crate::restore::next_second;
 use cluster::damage::raftlog_tool;
 use cluster::{PATIENCE, Server, Setup, redis_server, seconds, serial, wait_for};
@@ -172,6 +172,71 @@ fn incomplete_copy_restores_everything_or_names_its_last_usable_entry() {
         "the end of these backups, last saved at 2026-12-28T07:02:",
     );
     wait_reply(&node, "GET parts", "4");
+}
+
+/// Runs a shell's `script` in a folder of backups.
+fn change(folder: &Path, script: &str) {
+    assert!(
+        Command::new("sh").args(["-ec", script]).current_dir(folder).status().unwrap().success(),
+        "{script}"
+    );
+}
+
+#[test]
+fn no_restore_passes_over_the_last_file_of_entries_in_silence() {
+    let _serial = serial(seconds(120));
+    let node = Server::start(Setup::with_module());
+    for (script, name) in [
+        ("gzip $F", ".entries.gz is compressed or renamed"),
+        ("mv $F old-$F.gpg", ".entries.gpg is compressed or renamed"),
+        ("mv $F newest", "newest is a file of entries under another name"),
+        ("tar czf rest.tgz $F; rm $F", "rest.tgz is compressed by gzip"),
+        ("tar cf ../rest.tar $F; rm $F", "rest.tar is a tar archive"),
+        ("mkdir archive; mv $F archive/", ".entries is in no folder"),
+        ("mv $F ..", ".entries is in no folder"),
+        ("ln -sf /unmounted/$F $F", ".entries is a link to nothing"),
+    ] {
+        let (_home, folder) = recorded();
+        change(&folder, &script.replace("$F", LAST_FILE));
+        let directory = folder.parent().unwrap();
+        let refusal = init_from(&node, directory, "NOUSERS FORCE");
+        assert!(refusal.contains(name) && refusal.ends_with("with ENTRY 25"), "{script}: {refusal}");
+        for words in [&["backups", "--verify"][..], &["export", "--all"]] {
+            let done = raftlog_tool(&[words, &[directory.to_str().unwrap()]].concat());
+            let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+            assert!(done.status.code() == Some(1) && said.contains(name), "{script}: {words:?}: {said}");
+        }
+    }
+    let (_home, folder) = recorded();
+    change(&folder, &format!("gzip {LAST_FILE}"));
+    assert_has(&restore(&node, &folder, "ENTRY 25 NOUSERS"), &format!("{LAST_FILE}.gz is compressed"));
+}
+
+#[test]
+fn compressed_files_that_later_ones_replace_are_named_and_stop_no_restore() {
+    let _serial = serial(seconds(120));
+    let ((_home, folder), node) = (recorded(), Server::start(Setup::with_module()));
+    change(&folder, &format!("gzip {MIDDLE_FILE}"));
+    assert_has(&init_from(&node, &folder, "NOUSERS"), &format!("{MIDDLE_FILE}.gz is compressed"));
+    change(&folder, &format!("gunzip --keep {MIDDLE_FILE}.gz; gzip {LAST_DUMP}; echo notes >README"));
+    let reply = restore(&node, &folder, "NOUSERS");
+    assert!(
+        reply.contains(&format!("{LAST_DUMP}.gz is compressed")) && !reply.contains(MIDDLE_FILE),
+        "{reply}"
+    );
+    wait_reply(&node, "GET parts", "4");
+}
+
+#[test]
+fn restore_of_the_latest_backup_does_not_pass_over_a_compressed_one() {
+    let _serial = serial(seconds(120));
+    let home = tempfile::tempdir().unwrap();
+    let node =
+        lone_node(Setup::with_module().module_argument(&format!("backup-dir={}", home.path().display())));
+    back_up(&node);
+    let folder = paths(home.path()).into_iter().find(|path| path.is_dir()).unwrap();
+    change(&folder, "echo | gzip >backup-20990101T000000Z-900.rdb.gz");
+    assert_has(&node.connect().run("RAFT.RESTORE BACKUP latest").text(), "900.rdb.gz, or name the backup");
 }
 
 #[test]

@@ -100,14 +100,15 @@ impl<'r> Assembly<'r> {
         (path, name): (&Path, PointName),
     ) -> Result<Assembly<'r>, String> {
         let backups = Backups::under(path)?;
-        Ok(Assembly {
-            request,
-            node,
-            observer,
-            point: backups.point(Some(name))?,
-            backups,
-            lines: Vec::new(),
-        })
+        let point = backups.point(Some(name)).and_then(|point| {
+            if request.from.is_lossless {
+                backups.check_unread(&point)?;
+            }
+            Ok(point)
+        });
+        let point = point.map_err(|error| backups.unread.before(error))?;
+        let lines = Vec::from_iter(backups.unread.summary().map(|summary| format!("{LEFT_OUT}{summary}")));
+        Ok(Assembly { request, node, observer, point, backups, lines })
     }
 
     pub fn build(mut self, portion: &Portion) -> Result<Assembled, String> {
@@ -140,7 +141,8 @@ impl<'r> Assembly<'r> {
         let scratch = Scratch::new(node.own_home()?, node.port, &name)?;
         let mut input = SpoolFile::create(scratch.0.join(PAST_FILE), false)?;
         let (catalog, wanted) = (Catalog::of_folder(folder.clone()), Wanted::Point(self.point.name));
-        let (shared, lines) = write_backups(&catalog, Some(wanted), &mut input, observer)?;
+        let (shared, lines) =
+            write_backups(&catalog, &self.backups.unread, Some(wanted), &mut input, observer)?;
         input.finish().map(|_| (scratch, shared, lines))
     }
 
@@ -156,6 +158,7 @@ impl<'r> Assembly<'r> {
         for next in &folders[1..] {
             let Err(reason) = &written else { break };
             log::warn!("trying other backups of group {}: {reason}", part.group);
+            self.lines.push(format!("{LEFT_OUT}{}, in favour of another copy", folder.path.display()));
             (folder, written) = (next, self.write_input(next));
         }
         let (scratch, shared, lines) = written?;

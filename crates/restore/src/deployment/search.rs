@@ -2,7 +2,7 @@
 
 use super::later_writes;
 use crate::job::Restorer;
-use redisraft_backup::{Catalog, Folder, utc};
+use redisraft_backup::{Catalog, Folder, Unread, utc};
 use redisraft_model::records::restore_point::{Part, PointName, RestorePoint};
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,22 +18,14 @@ pub struct Backups {
     folders: Vec<Folder>,
     /// For each history with several copies: the files of all copies as one folder, and the last entry of each copy.
     joined: Vec<(Folder, Vec<u64>)>,
+    pub unread: Unread,
 }
 
 /// The restore point of this name under `path`. Without a name it is the newest one, provided that it has all saved
 /// writes. Blocks on the disk.
 pub fn find_point(node: &Restorer, path: &str, name: Option<PointName>) -> Result<RestorePoint, String> {
     let backups = Backups::under(&node.own_home()?.join(path))?;
-    let point = backups.point(name)?;
-    // The other groups' folders may be on other machines.
-    let here = || point.parts.iter().filter(|part| backups.has(part));
-    here().try_for_each(|part| backups.folders_of(&point, part).map(drop))?;
-    let later: Vec<String> =
-        here().filter(|_| name.is_none()).filter_map(|part| backups.later_writes(&point, part)).collect();
-    match later.is_empty() {
-        true => Ok(point),
-        false => Err(refusal_of_loss(&point, &later.join(", and "))),
-    }
+    backups.choose(name).map_err(|error| backups.unread.before(error))
 }
 
 /// The error for a point that the operator has not named, and that lacks the saved writes which `later` describes.
@@ -56,7 +48,7 @@ fn folders_under(directory: &Path, levels: u32) -> Result<Vec<Folder>, String> {
     let is_new = |path: &PathBuf| levels > 0 && path.is_dir() && folders.iter().all(|it| it.path != *path);
     let mut inside: Vec<PathBuf> = inside.filter(is_new).collect();
     inside.sort();
-    // Errors are ignored here, because a directory such as `lost+found` cannot be read.
+    // `Unread` reports the directories that cannot be read, as other copies may make up for them.
     folders.extend(inside.iter().flat_map(|path| folders_under(path, levels - 1).unwrap_or_default()));
     Ok(folders)
 }
@@ -73,7 +65,32 @@ impl Backups {
             Some((copies.into_iter().cloned().reduce(Folder::joined)?, ends))
         };
         let joined = histories.into_values().filter(|copies| copies.len() > 1).filter_map(join).collect();
-        Ok(Backups { path: path.into(), folders, joined })
+        let unread = Unread::under(path, &Vec::from_iter(&folders));
+        Ok(Backups { path: path.into(), folders, joined, unread })
+    }
+
+    /// See [`find_point`].
+    fn choose(&self, name: Option<PointName>) -> Result<RestorePoint, String> {
+        let point = self.point(name)?;
+        // The other groups' folders may be on other machines.
+        let here = || point.parts.iter().filter(|part| self.has(part));
+        here().try_for_each(|part| self.folders_of(&point, part).map(drop))?;
+        if name.is_none() {
+            let later = Vec::from_iter(here().filter_map(|part| self.later_writes(&point, part)));
+            if !later.is_empty() {
+                return Err(refusal_of_loss(&point, &later.join(", and ")));
+            }
+            self.check_unread(&point)?;
+        }
+        Ok(point)
+    }
+
+    /// Refuses a point that the operator has not named, if files that are not read may have writes after it.
+    pub fn check_unread(&self, point: &RestorePoint) -> Result<(), String> {
+        match self.unread.may_have_later_entries() {
+            true => Err(refusal_of_loss(point, "there may be later writes in the files that are not read")),
+            false => Ok(()),
+        }
     }
 
     /// The single copies come first, because they are faster to read.

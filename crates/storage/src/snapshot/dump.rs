@@ -27,7 +27,7 @@ pub fn plain_compression(wanted: &str) -> &str {
 }
 
 /// Says how a file that begins with `head` was compressed or archived, if it was.
-pub(super) fn packing(head: &[u8]) -> Option<&'static str> {
+pub fn packing(head: &[u8]) -> Option<&'static str> {
     const SIGNATURES: [(usize, &[u8], &str); 9] = [
         (0, b"\x1f\x8b", "compressed by gzip"),
         (0, b"\x28\xb5\x2f\xfd", "compressed by zstd"),

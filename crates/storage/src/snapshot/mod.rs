@@ -35,7 +35,7 @@ mod survey;
 
 pub use crate::log::disk::removal::{Removal, STEP_PAUSE};
 pub use about::{ABOUT_MAX_BYTES, About, Id};
-pub use dump::{DumpHead, VALKEY_STREAM, plain_compression};
+pub use dump::{DumpHead, VALKEY_STREAM, packing, plain_compression};
 pub use error::SnapshotError;
 pub use given::{GivenDump, Unusable};
 pub use job::{Done, Draft, Job, WaitingReads};
