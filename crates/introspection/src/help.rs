@@ -88,7 +88,10 @@ pub const COMMANDS: &[(&str, &str)] = &[
         "Make this empty cluster a group of that deployment, without slots.",
     ),
     ("RAFT.GROUP LIST", "Show the groups, their slots, and their trouble."),
-    ("RAFT.GROUP LEAVE", "Take this group out, once it owns no slot."),
+    (
+        "RAFT.GROUP LEAVE",
+        "Take this group out, once it owns no slot. The only group becomes an ordinary cluster.",
+    ),
     ("RAFT.GROUP RESUME [host:port ..] [FORCE]", "Let this group serve again after a restore or a recovery."),
     ("RAFT.GROUP FORGET name", "Take out a group that is lost, once it owns no slot."),
     (

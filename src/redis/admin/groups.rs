@@ -94,6 +94,11 @@ pub fn answer(
         _ if !serving.gate.leads() => send_on(ctx, serving),
         (Ok(GroupRequest::List(_)), None) => ctx.reply_error(&format!("ERR {NO_GROUP}")),
         (Ok(GroupRequest::AdminCommand(order)), _) => {
+            if let AdminCommand::Init { is_forced: false, .. } = order
+                && let Err(reason) = serving.slots.checker.check_clients()
+            {
+                return ctx.reply_error(&format!("ERR {reason}"));
+            }
             let is_balance = matches!(order, AdminCommand::Balance { .. });
             let begin = |request_id| state.groups.workers.order(order, request_id);
             match is_balance {
@@ -150,12 +155,20 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         _ => {}
     }
     if let Some(FormStep::Prepare { is_forced }) = form_step {
-        return match state.groups.workers.check_sentinel_clients(is_forced) {
+        let clients = if is_forced { Ok(()) } else { serving.slots.checker.check_clients() };
+        return match clients.and_then(|()| state.groups.workers.check_sentinel_clients(is_forced)) {
             Ok(()) => requests::ask(ctx, state, AdminRequest::NeedGroups),
             Err(reason) => ctx.reply_error(&format!("ERR {reason}")),
         };
     }
     serving.gate.hold_caller(ctx, Shows::Anything, &[]);
+    if let [_, verb] = words[..]
+        && is_own
+        && Step::decode(&[verb]) == Ok(Step::Leave)
+        && serving.slots.map().is_some_and(|map| map.is_dispensable(&serving.bridge.status().cluster_id))
+    {
+        return end_deployment(ctx, serving);
+    }
     let context = Context {
         client: ctx.client_id(),
         is_own,
@@ -186,6 +199,19 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
         }
         Err(failure) => ctx.reply_error(&failure.reply()),
     }
+}
+
+/// Carries out [`Step::Leave`] in the only group. The reply has no map.
+fn end_deployment(ctx: &Ctx, serving: &'static Serving) -> Done {
+    if !module_settings::current().group_seeds.is_empty() {
+        return ctx.reply_error(
+            "ERR with raft.group-seeds this cluster would serve no key until it has joined again: empty that setting on \
+             all nodes first",
+        );
+    }
+    slots::hiding::in_step(serving, || slots::remove(serving, ctx));
+    log::info!("the only group has left its deployment, and is an ordinary cluster again");
+    ctx.reply_part(Part::Array(0))
 }
 
 /// Carries out [`Step::Settings`]. If the cluster does not share its settings, this only logs a warning, because a

@@ -57,6 +57,46 @@ fn what_cannot_be_sharded_is_refused_before_anything_changes() {
 }
 
 #[test]
+fn init_asks_before_it_breaks_counted_commands_and_the_only_group_can_stop_being_one() {
+    let _serial = serial(2 * PATIENCE);
+    let mut all = Deployment { groups: vec![Cluster::start_calm(2)] };
+    all.order(0, "CONFIG SET raft.slot-rules count");
+    all.order(0, "MSET a 1 b 1");
+    refuses(&all, 0, "RAFT.GROUP INIT a", "(1 with keys of several slots)");
+    refuses(&all, 0, &format!("RAFT.GROUP FORM a=127.0.0.1:{}", all.groups[0].port(0)), "several slots");
+    all.order(0, "RAFT.GROUP INIT a FORCE");
+    refuses(&all, 0, "MSET a 2 b 2", "CROSSSLOT");
+    all.order(0, "RAFT.GROUP LEAVE");
+    all.order(0, "MSET a 3 b 3");
+    refuses(&all, 0, "RAFT.GROUP LEAVE", "this cluster is not a group");
+
+    let cluster = &mut all.groups[0];
+    cluster.transfer(1);
+    assert!(cluster.connect(1).run("MOVE a 1").integer() == 1 && cluster.client().run("GET b").text() == "3");
+    cluster.kill(0);
+    cluster.restart(0);
+    cluster.wait_converged();
+    cluster.transfer(0);
+    assert_eq!(all.order(0, "DEL b c"), "1");
+    all.order(0, "FLUSHALL");
+    all.order(0, "RAFT.GROUP INIT again");
+    refuses(&all, 0, "MSET a 2 b 2", "CROSSSLOT");
+}
+
+#[test]
+fn the_last_group_becomes_an_ordinary_cluster_with_all_keys_when_the_others_have_left() {
+    let _serial = serial(2 * PATIENCE);
+    let all = small(2);
+    all.order(0, "SET foo kept");
+    all.order(0, "RAFT.SLOTS BALANCE a=0 WAIT");
+    all.wait_settled();
+    refuses(&all, 1, "RAFT.GROUP LEAVE", "owns 16384 slots");
+    all.order(0, "RAFT.GROUP LEAVE");
+    all.order(1, "RAFT.GROUP LEAVE");
+    assert_eq!(all.order(1, "EXISTS foo bar"), "1");
+}
+
+#[test]
 fn a_target_that_cannot_load_the_values_is_refused() {
     let _serial = serial(cluster::PATIENCE);
     let [valkey, redis] = ["valkey-8.1", "redis-8.0"].map(fetched_server);

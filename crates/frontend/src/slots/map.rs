@@ -335,6 +335,13 @@ impl Map {
         Ok(())
     }
 
+    /// Whether the cluster with this id can drop the map, and be an ordinary cluster again. It is then the only group, and
+    /// serves every key that it holds.
+    pub fn is_dispensable(&self, cluster_id: &str) -> bool {
+        let is_alone = self.others().next().is_none() && !self.is_moving() && !self.has_foreign_keys();
+        is_alone && self.served() == Slots::all() && !self.is_suspended(cluster_id)
+    }
+
     /// Takes out a group that is lost. Should it return, it hears of that and is suspended.
     pub fn forget(&mut self, name: &str) -> Result<(), String> {
         if !self.member(name)?.is_silent() {

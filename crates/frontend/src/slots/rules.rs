@@ -20,6 +20,15 @@ pub enum Breach {
 impl Breach {
     pub const COUNT: usize = Breach::Eviction as usize + 1;
 
+    /// The breaches that every group refuses, each with what the commands have done.
+    pub const REFUSED_BY_GROUPS: [(Breach, &str); 5] = [
+        (Breach::CrossSlot, "with keys of several slots"),
+        (Breach::Database, "for another database than 0"),
+        (Breach::SortPattern, "with a pattern of SORT"),
+        (Breach::OnceWithoutKeys, "in RAFT.ONCE without a key"),
+        (Breach::ReservedChannel, "for the channel __raft_slots__"),
+    ];
+
     pub fn error(self) -> &'static str {
         match self {
             Breach::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot",

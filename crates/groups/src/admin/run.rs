@@ -193,7 +193,11 @@ impl GroupAdmin {
     /// The nodes may be stopped afterwards, so every group must know, and none may have a fence for this one.
     fn leave(&mut self) -> Result<(), CallError> {
         self.exchange()?;
-        let map = map_in(self.here(&Step::Leave)?)?;
+        let map = match self.here(&Step::Leave)? {
+            // It was the only group, and has dropped its map.
+            reply if reply.is_empty() => return Ok(()),
+            reply => map_in(reply)?,
+        };
         let again = |reason: &str| {
             format!("this group has left, but {reason}: send this again before you stop its nodes")
         };

@@ -28,6 +28,15 @@ pub fn store(state: &'static Serving, ctx: &Ctx, map: Map) {
     adopt(state, Some(Ok(map)), true);
 }
 
+/// Deletes the map through the log. The cluster is no group from then on.
+pub fn remove(state: &'static Serving, ctx: &Ctx) {
+    assert!(state.gate.is_open() && !api::is_paused(), "R2: the map is written like any key");
+    let delete = || ctx.call_words(How { replicates: true, ..How::PLAIN }, &[&b"DEL"[..], KEY]);
+    let is_deleted = ctx.in_database(DATABASE, || delete().is_some_and(|reply| !reply.is_error()));
+    assert!(is_deleted, "a group has the command DEL");
+    adopt(state, None, true);
+}
+
 /// To be called just before a fence around `slots` is stored. Returns why it must be tried again: a command that has
 /// passed the check might run behind it.
 pub fn prepare_fence(state: &'static Serving, ctx: &Ctx, slots: &Slots) -> Result<(), String> {

@@ -8,7 +8,7 @@ pub mod hiding;
 pub mod inside;
 
 pub use answers::{answer_aborted, answer_exec, answer_local, answer_read, answer_wrapped, refuse};
-pub use cache::{keep_policy, prepare_fence, read_again, read_if_stale, store};
+pub use cache::{keep_policy, prepare_fence, read_again, read_if_stale, remove, store};
 pub use command::{begins, span_of, with_filtered};
 
 use crate::redis::clients::Serving;

@@ -112,6 +112,20 @@ impl Checker {
         self.breaches[breach as usize].get()
     }
 
+    /// Checks that this cluster may become a group without breaking the programs that it has seen.
+    pub fn check_clients(&self) -> Result<(), String> {
+        let counted =
+            Breach::REFUSED_BY_GROUPS.into_iter().map(|(breach, what)| (self.breaches(breach), what));
+        let counted = counted.filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
+        match Vec::from_iter(counted).join(", ") {
+            counted if counted.is_empty() || self.is_group() => Ok(()),
+            counted => Err(format!(
+                "a group would refuse commands that this leader has counted since its start ({counted}): change the \
+                 programs that send them (docs/slots.md), then add FORCE"
+            )),
+        }
+    }
+
     pub fn configure(&self, clients: &Clients, rules: SlotRules, awaits_map: bool) {
         self.rules.set(rules);
         self.awaits_map.set(awaits_map);
