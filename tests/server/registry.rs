@@ -57,7 +57,7 @@ fn answers(connection: &mut Connection) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn pubsub_counts_at_gateways_and_plain_servers_match_a_single_redis() {
+fn pubsub_counts_at_gateways_and_forwarding_members_match_a_single_redis() {
     let _serial = serial(seconds(240));
     let mut cluster = calm(Options { size: 2, ..Options::default() });
     let (leader, follower) = (cluster.leader(), cluster.follower());
@@ -91,12 +91,16 @@ fn pubsub_counts_at_gateways_and_plain_servers_match_a_single_redis() {
     ];
     let pair = |(at, lines): (usize, &str)| [after(connect(ports[at]), lines), after(plain.connect(), lines)];
     let mut subscribers = Vec::from(subscriptions.map(pair));
-    compare(&ports[..2]);
+    compare(&ports);
 
-    // A member counts only its own subscribers, because cluster clients add up the answers of all members.
-    for (node, receivers) in [(follower, "3"), (leader, "2")] {
-        expect(&mut cluster.connect(node), "PUBSUB NUMSUB a", "a 1");
-        expect(&mut cluster.connect(node), "PUBLISH a m", receivers);
+    // A cluster client adds up the answers of all members, and sends `READONLY` to the followers.
+    for (node, counts) in [(follower, ["a 0", "0", ""]), (leader, ["a 4", "3", "a"])] {
+        let mut client = after(cluster.connect(node), "READONLY");
+        for (line, count) in
+            ["PUBSUB NUMSUB a", "PUBSUB NUMPAT", "PUBSUB CHANNELS [a]"].into_iter().zip(counts)
+        {
+            expect(&mut client, line, count);
+        }
     }
     for node in [leader, follower] {
         assert!(cluster.connect(node).run("CONFIG SET raft.plain-server yes").is_ok());

@@ -12,8 +12,8 @@ use crate::redis::sys::output::{self, Unread};
 use redisraft_frontend::dispatch::routing::leader_elsewhere;
 use redisraft_frontend::gate::{Gate, Shows};
 use redisraft_frontend::registry::{
-    Change, Effect, Host, Kind, Leader, NOT_LEADING, Outcome, Query, Registry, Reporter, Request, Role,
-    Sender, Subscription, Subscriptions, View, line_elsewhere, named_lines,
+    Change, Coverage, Effect, Host, Kind, Leader, NOT_LEADING, Outcome, Query, Registry, Reporter, Request,
+    Role, Sender, Subscription, Subscriptions, View, line_elsewhere, named_lines,
 };
 use redisraft_model::server::version::Server;
 use redisraft_model::status::State;
@@ -96,6 +96,12 @@ fn role(state: &Serving) -> Role {
         settings if settings.plain_server && !state.slots.is_group() => Role::PlainMember,
         _ => Role::Member,
     }
+}
+
+/// Whose subscribers this client is told of, or a client that has not sent `READONLY`.
+pub fn coverage(state: &Serving, client: Option<u64>) -> Coverage {
+    let is_readonly = client.is_some_and(|client| state.clients.get(client).is_readonly) && is_there(state);
+    Coverage::of(&module_settings::current(), state.slots.is_group(), is_readonly)
 }
 
 fn leader(state: &Serving) -> Leader {
@@ -323,7 +329,7 @@ pub fn serve(ctx: &Ctx, state: &Serving, words: &[&Str]) -> Done {
 
 /// The leader's named clients as other servers show them, if the leader poses as a standalone server too.
 fn own_lines(ctx: &Ctx, state: &Serving) -> String {
-    let list = role(state).counts_all().then(|| ctx.call(&["CLIENT", "LIST"]).ok()).flatten();
+    let list = role(state).is_standalone().then(|| ctx.call(&["CLIENT", "LIST"]).ok()).flatten();
     let (list, status) = (list.map(|list| list.text()).unwrap_or_default(), state.bridge.status());
     let (origin, address) = (state.bridge.receipts.origin(), status.leader_addr.as_deref().unwrap_or("?"));
     named_lines(&list).map(|line| line_elsewhere(line, origin, address)).collect()
@@ -360,10 +366,13 @@ pub fn receivers_elsewhere(state: &Serving, client: u64, name: &[u8], channel: &
     let nodes = &state.forwarding.nodes;
     // A new leader forwards the waiting commands of its clients to its own server.
     let is_own = !nodes.has(client) || nodes.origin(client) == Some(state.bridge.receipts.origin());
+    let coverage = coverage(state, None);
     match is_own {
-        true if role(state).counts_all() => registry.receivers(kind, channel),
+        true if coverage == Coverage::All => registry.receivers(kind, channel),
         true => 0,
-        false => nodes.origin(client).map_or(0, |origin| registry.receivers_for(origin, kind, channel)),
+        false => {
+            nodes.origin(client).map_or(0, |origin| registry.receivers_for(origin, coverage, kind, channel))
+        }
     }
 }
 

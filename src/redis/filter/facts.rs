@@ -13,6 +13,7 @@ use redisraft_frontend::clients::Client;
 use redisraft_frontend::command_table::{Class, Known};
 use redisraft_frontend::dispatch::{self, Fact, local, refusals};
 use redisraft_frontend::gateways::member_server;
+use redisraft_frontend::registry::Coverage;
 use redisraft_frontend::scripts;
 use redisraft_introspection::dataset;
 use redisraft_introspection::replication::changes_info;
@@ -113,6 +114,7 @@ pub fn of_local(admin: &'static Admin, command: &Filtered, fact: local::Fact) ->
         local::Fact::DelaysShutdown => admin.shutdown.takes(admin, &arguments().collect::<Vec<_>>()),
         local::Fact::IsGroup => state.slots.is_group(),
         local::Fact::IsPlain => topology::looks(state, command.sender_id()).is_plain,
+        local::Fact::CountsSubscribers => registry::coverage(state, None) != Coverage::Own,
         local::Fact::ThreadsFindKeys => server_settings::threads_find_keys(),
         local::Fact::WithholdsTap => acl::withholds_tap(state.context, command.word(2).unwrap_or_default()),
         local::Fact::WaitsElsewhere(client) => state.forwarding.may_wait_for_key(client),

@@ -23,7 +23,7 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
     let [_, name, arguments @ ..] = words else { return ctx.wrong_arity() };
     let status = current_status(&state.bridge);
     let name = name.bytes().to_ascii_lowercase();
-    let Looks { is_plain, is_lone_master, .. } = looks(state, Some(ctx.client_id()));
+    let Looks { is_lone_master, .. } = looks(state, Some(ctx.client_id()));
     let arguments: Vec<&[u8]> = arguments.iter().map(|word| word.bytes()).collect();
     if name == b"info" && state.gateway.is_some() && dataset::is_shown(arguments.iter().copied()) {
         let with_memory = dataset::shows_memory(arguments.iter().copied());
@@ -37,7 +37,7 @@ pub fn run(ctx: &Ctx, views: &'static Views, words: &[&Str], attempt: Attempt) -
     if name == b"info" {
         return info(ctx, views, &words[1..], &status);
     }
-    if let Some(query) = (name == b"pubsub" && is_plain).then(|| Query::parse(&arguments)).flatten() {
+    if let Some(query) = (name == b"pubsub").then(|| Query::parse(&arguments)).flatten() {
         return pubsub::run(ctx, state, words, query);
     }
     if let Some(listing) = (name == b"client").then(|| Listing::parse(&arguments)).flatten() {

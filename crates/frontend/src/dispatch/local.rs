@@ -27,6 +27,8 @@ pub enum Fact {
     IsGroup,
     /// The node looks like a plain server to this client.
     IsPlain,
+    /// The module answers `PUBSUB` here, because the server knows only its own subscribers.
+    CountsSubscribers,
     /// The server looks for keys on threads, where it cannot ask the module.
     ThreadsFindKeys,
     /// This blocked client has got its reply in this turn.
@@ -96,7 +98,7 @@ fn wrapper<'w>(
         Class::Local if (has(0, "info") || has(0, "role")) && is(Fact::ChangesInfo) && may_wrap() => {
             Some("RAFT.TOPOLOGY")
         }
-        Class::Local if has(0, "pubsub") && is(Fact::IsPlain) && is_query() && may_wrap() => {
+        Class::Local if has(0, "pubsub") && is(Fact::CountsSubscribers) && is_query() && may_wrap() => {
             Some("RAFT.TOPOLOGY")
         }
         Class::Local if has(0, "client") && is_listing() && is(Fact::IsPlain) && may_wrap() => {
@@ -176,11 +178,11 @@ mod tests {
             (Local, "info", &[ChangesInfo, RunsScript], None),
             (Local, "info", &[ChangesInfo, IsDenied], None),
             (Local, "info memory", &[], None),
-            (Local, "pubsub numsub c", &[IsPlain], Some("RAFT.TOPOLOGY")),
+            (Local, "pubsub numsub c", &[CountsSubscribers], Some("RAFT.TOPOLOGY")),
             (Local, "pubsub numsub c", &[], None),
-            (Local, "pubsub numsub c", &[IsPlain, RunsScript], None),
-            (Local, "pubsub numsub c", &[IsPlain, IsDenied], None),
-            (Local, "pubsub help", &[IsPlain], None),
+            (Local, "pubsub numsub c", &[CountsSubscribers, RunsScript], None),
+            (Local, "pubsub numsub c", &[CountsSubscribers, IsDenied], None),
+            (Local, "pubsub help", &[CountsSubscribers], None),
             (Local, "client list", &[IsPlain], Some("RAFT.TOPOLOGY")),
             (Local, "client list", &[], None),
             (Local, "client list", &[IsPlain, IsDenied], None),

@@ -1,6 +1,6 @@
 //! The *registry* is the leader's table of the other servers and their subscriptions. With the registry, a server that
-//! poses as a standalone Redis answers `PUBSUB`, `PUBLISH` and `CLIENT LIST` for the whole cluster, and `RAFT.STATUS`
-//! lists the gateways.
+//! forwards answers `PUBSUB` and `PUBLISH` for the whole cluster, and one that poses as a standalone Redis also
+//! `CLIENT LIST`. `RAFT.STATUS` lists the gateways from it.
 //!
 //! ```text
 //!   a follower or gateway                                      the leader
@@ -19,9 +19,11 @@
 //! | `reporter.rs` | when this server reports, and which clients wait for that |
 //! | `request.rs` | the commands between the two servers |
 //! | `table.rs` | the registry itself |
+//! | `coverage.rs` | whose subscribers a client is told of |
 //! | `counts.rs` | numbers of subscribers by name |
 
 mod counts;
+mod coverage;
 mod named_clients;
 mod reporter;
 mod request;
@@ -31,6 +33,7 @@ mod table;
 mod tests;
 
 pub use counts::{Kind, Subscription};
+pub use coverage::Coverage;
 pub use named_clients::{Listing, line_elsewhere, named_lines};
 pub use reporter::{Effect, Host, Leader, Outcome, Reporter, View};
 pub use request::{NOT_LEADING, Query, Report, Request, Role, Sender, VERB};

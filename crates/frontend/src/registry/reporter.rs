@@ -264,12 +264,12 @@ impl<W> Reporter<W> {
             self.fail(now_us);
         }
         self.end_waits(now_us);
-        if view.role.counts_all() && self.has_registry() {
+        if view.role.is_standalone() && self.has_registry() {
             self.named.advance(now_us);
         } else if self.named.is_started() {
             self.close(); // the leader drops the lines with the connection
         }
-        let is_due = view.role.counts_all() && now_us >= self.due_us
+        let is_due = view.role.is_standalone() && now_us >= self.due_us
             || self.needs_connection(view) && (!self.is_connected || now_us >= self.due_us);
         if self.leader == Leader::Unknown {
             self.silent_since_us.get_or_insert(now_us);

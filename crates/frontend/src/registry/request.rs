@@ -37,7 +37,6 @@ const ROLES: [(Role, &[u8]); 3] =
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A member whose `PUBSUB` counts only its own clients, because cluster clients add up the answers of the members.
     Member,
     /// A member with `raft.plain-server yes`.
     PlainMember,
@@ -45,8 +44,8 @@ pub enum Role {
 }
 
 impl Role {
-    /// Whether its clients get the counts of the whole cluster.
-    pub fn counts_all(self) -> bool {
+    /// Whether it poses as a standalone server, and so always reports.
+    pub fn is_standalone(self) -> bool {
         self != Role::Member
     }
 }

@@ -3,6 +3,7 @@
 //! A server accepts reports in any role, because a sender may hear of an election before the winner's server does.
 
 use super::counts::{Counts, Kind, Subscription};
+use super::coverage::Coverage;
 use super::named_clients::{Line, line_elsewhere};
 use super::request::{Query, Report, Role, Sender};
 use redisraft_consensus::NodeId;
@@ -182,12 +183,15 @@ impl Registry {
     }
 
     /// The number of subscribers to add to the reply for a message that the server with this origin has forwarded. That
-    /// server's own subscribers are left out, because it adds them itself.
-    pub fn receivers_for(&self, origin: u64, kind: Kind, channel: &[u8]) -> u64 {
+    /// server's own subscribers are left out, because it adds them itself. `coverage` is that of the leader's own clients,
+    /// and holds for the clients of other members too.
+    pub fn receivers_for(&self, origin: u64, coverage: Coverage, kind: Kind, channel: &[u8]) -> u64 {
         let found = self.servers.range((origin, String::new())..).next().map(|(_, entry)| entry);
-        found
-            .filter(|entry| entry.sender.origin == origin && entry.sender.role.counts_all())
-            .map_or(0, |entry| self.receivers(kind, channel) - entry.counts.receivers(kind, channel))
+        let sender = found.filter(|entry| entry.sender.origin == origin);
+        match coverage == Coverage::All || sender.is_some_and(|it| it.sender.role.is_standalone()) {
+            true => self.receivers(kind, channel) - sender.map_or(0, |it| it.counts.receivers(kind, channel)),
+            false => 0,
+        }
     }
 
     /// The reply for the whole cluster, as RESP. `own` is the reply of this server, and `own_patterns` are its patterns.

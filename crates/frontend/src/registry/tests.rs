@@ -94,7 +94,7 @@ impl Stage {
             answers: Vec::new(),
         };
         stage.pass(0);
-        if role.counts_all() {
+        if role.is_standalone() {
             stage.reply(&["+OK\r\n"]);
         }
         stage
@@ -304,14 +304,16 @@ fn pattern_above_the_limit_of_names_is_not_sent_to_the_leader() {
 }
 
 #[test]
-fn count_of_a_forwarded_message_leaves_out_its_sender_and_is_only_for_plain_servers() {
+fn count_of_a_forwarded_message_leaves_out_its_sender_and_in_a_group_is_only_for_gateways() {
     let mut registry = Registry::default();
     let (pattern, shard) = (subscription(Kind::Pattern, "a*"), subscription(Kind::ShardChannel, "a"));
     registry.report(1, "h", report(1, Role::Gateway, &[(channel("a"), 1), (pattern.clone(), 2)]), 0).unwrap();
     registry
         .report(2, "h", report(3, Role::Member, &[(channel("a"), 10), (pattern, 20), (shard, 40)]), 0)
         .unwrap();
-    assert_eq!([1, 2, 3].map(|origin| registry.receivers_for(origin, Kind::Channel, b"a")), [30, 0, 0]);
+    let counts =
+        |coverage| [1, 2, 3].map(|origin| registry.receivers_for(origin, coverage, Kind::Channel, b"a"));
+    assert_eq!([super::Coverage::All, super::Coverage::Own].map(counts), [[30, 33, 3], [30, 0, 0]]);
     assert_eq!([Kind::Channel, Kind::ShardChannel].map(|kind| registry.receivers(kind, b"a")), [33, 40]);
     assert_eq!(registry.gateways().listed.len(), 1);
 }
