@@ -293,6 +293,88 @@ fn password_holds_as_the_module_reads_it_and_as_the_secret_has_it() {
     assert!(!run("password_rules").status.success());
 }
 
+impl Release {
+    /// Runs functions of the steward in the first pod, whose server this is. Returns what the steward has logged.
+    fn steward(&self, server: &Server, script: &str) -> String {
+        let steward = chart_script("steward");
+        let functions = steward.split_once("\ntrap exit TERM").expect("the end of the functions").0;
+        let cli = format!(
+            "cli() {{ redis-cli -e -p {} --user raft-pod --pass own --no-auth-warning \"$@\"; }}",
+            server.port()
+        );
+        let output = self.bash(0, &format!("{functions}\n{cli}\n{script}")).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+}
+
+fn pod_setup(release: &Release) -> Setup {
+    release.put("0/run/password", "own");
+    release.put("0/run/users.acl", "user raft-pod on >own ~* &* +@all\n");
+    let users = format!("--aclfile {}", release.path("0/run/users.acl").display());
+    let setup = Setup::with_module().server_arguments(&users);
+    setup.module_argument("local-user=raft-pod").module_argument("share-config=yes")
+}
+
+#[test]
+fn steward_founds_no_cluster_that_would_evict_restored_keys() {
+    let _serial = serial(seconds(120));
+    let plain = Server::start(Setup::plain());
+    (0..20).for_each(|key| _ = plain.connect().run(&format!("SETRANGE key{key} 1000000 x")).integer());
+    assert!(plain.connect().run("SAVE").is_ok());
+    let (release, home) = (Release::new(), tempfile::tempdir().unwrap());
+    fs::copy(plain.directory().join("dump.rdb"), home.path().join("dump.rdb")).unwrap();
+    let server = Server::start(pod_setup(&release).directory(home.path()));
+    wait_for("the dump", PATIENCE, || server.connect().run("INFO keyspace").text().contains("keys=20"));
+    ["etc/raft/auto-init", "0/data/restored"].iter().for_each(|name| release.put(name, ""));
+    let found = |megabytes: u64| {
+        release
+            .put("etc/raft/shared", format!("maxmemory {}\nmaxmemory-policy allkeys-lru\n", megabytes << 20));
+        release.steward(&server, "replicas=1 witnesses=0; found")
+    };
+    let log = found(12);
+    assert!(
+        log.contains("allkeys-lru would evict keys") && server.field("raft_state") == "uninitialized",
+        "{log}"
+    );
+    let log = found(200);
+    assert!(log.contains("founding the cluster: OK"), "{log}");
+    server.wait_leading();
+    wait_for("all keys", PATIENCE, || server.connect().run("DBSIZE").text() == "20");
+}
+
+#[test]
+fn user_of_the_gateways_follows_its_secret_and_may_only_tap() {
+    let _serial = serial(seconds(120));
+    for has_users_secret in [false, true] {
+        let release = Release::new();
+        let server = Server::start(pod_setup(&release));
+        assert!(server.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+        wait_for("shared users", PATIENCE, || server.field("raft_config_shared") == "yes");
+        release.put("etc/raft-auth/password", "admin");
+        if has_users_secret {
+            release.put("etc/raft-users/users.acl", "user app on >app ~* +@read\n");
+        }
+        let logins = || {
+            let log = release.steward(&server, "apply_users || echo failed");
+            assert!(!log.contains("failed"), "{log}");
+            ["admin", "one", "two"].map(|it| server.connect().run(&format!("AUTH raft-gateway {it}")).is_ok())
+        };
+        assert_eq!(logins(), [false; 3]);
+        release.put("etc/raft-gateway/password", "one\n");
+        assert_eq!(logins(), [false, true, false]);
+        let rights = release.steward(&server, "cli ACL LIST | grep raft-gateway");
+        assert!(
+            rights.contains("-@all") && rights.contains("+raft.tap") && !rights.contains(['~', '&']),
+            "{rights}"
+        );
+        release.put("etc/raft-gateway/password", "two");
+        release.put("etc/raft-gateway/previous-password", "one");
+        assert_eq!(logins(), [false, true, true]);
+        fs::remove_dir_all(release.path("etc/raft-gateway")).unwrap();
+        assert_eq!(logins(), [false; 3]);
+    }
+}
+
 /// Bash 5.2 sometimes ignores a trapped signal that arrives while it parses `$(..)`. So the steward's loop must run in
 /// a child of the shell that handles SIGTERM. That race is too rare to test directly. Instead, a fake `redis-cli` sends
 /// SIGTERM and waits for the steward to exit. If one shell did both jobs, it would first wait for that `redis-cli`.
