@@ -198,6 +198,25 @@ fn lose(mut deployment: Deployment) {
 }
 
 #[test]
+fn archive_beside_the_backups_is_named_and_needs_the_point_to_be_named() {
+    let _serial = serial(seconds(300));
+    let home = tempfile::tempdir().unwrap();
+    let (original, newest) = (backed_up(1, home.path()), format!("FROM {}", home.path().display()));
+    set_keys(&original, "saved");
+    change_users(&original, "ACL SETUSER default");
+    let point = take_point(&original);
+    lose(original);
+    fs::write(home.path().join("a/other-node.tgz"), b"\x1f\x8b").unwrap();
+
+    let clone = apart(1, &sharing());
+    let refusal = send(&clone, &command(&clone, &[], &newest)).text();
+    assert!(refusal.contains("other-node.tgz is compressed") && refusal.contains("add POINT"), "{refusal}");
+    let reply = form(&clone, &[], &format!("{newest} POINT {point}"));
+    assert!(reply.contains("left out: ") && reply.contains("other-node.tgz"), "{reply}");
+    assert_keys(&clone, "saved");
+}
+
+#[test]
 fn saved_writes_after_the_newest_point_are_given_up_only_if_the_point_is_named() {
     let _serial = serial(seconds(300));
     let home = tempfile::tempdir().unwrap();
