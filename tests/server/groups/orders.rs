@@ -65,7 +65,7 @@ fn init_asks_before_it_breaks_counted_commands_and_the_only_group_can_stop_being
     refuses(&all, 0, "RAFT.GROUP INIT a", "(1 with keys of several slots)");
     refuses(&all, 0, &format!("RAFT.GROUP FORM a=127.0.0.1:{}", all.groups[0].port(0)), "several slots");
     all.order(0, "RAFT.GROUP INIT a FORCE");
-    refuses(&all, 0, "MSET a 2 b 2", "CROSSSLOT");
+    assert!(all.run(0, "MSET a 2 b 2").is_error("CROSSSLOT"));
     all.order(0, "RAFT.GROUP LEAVE");
     all.order(0, "MSET a 3 b 3");
     refuses(&all, 0, "RAFT.GROUP LEAVE", "this cluster is not a group");
@@ -80,7 +80,7 @@ fn init_asks_before_it_breaks_counted_commands_and_the_only_group_can_stop_being
     assert_eq!(all.order(0, "DEL b c"), "1");
     all.order(0, "FLUSHALL");
     all.order(0, "RAFT.GROUP INIT again");
-    refuses(&all, 0, "MSET a 2 b 2", "CROSSSLOT");
+    assert!(all.run(0, "MSET a 2 b 2").is_error("CROSSSLOT"));
 }
 
 #[test]

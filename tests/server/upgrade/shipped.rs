@@ -64,6 +64,6 @@ fn the_image_puts_a_configuration_file_first_and_changes_no_other_arguments() {
 
 #[test]
 fn the_sidecar_of_the_manual_has_a_liveness_probe() {
-    let probe = "livenessProbe: {exec: {command: [redis-cli, -e, RAFT.HEALTH, LIVE]}";
+    let probe = "livenessProbe: {exec: {command: [redis-cli, -e, --user, probe, RAFT.HEALTH, LIVE]}";
     assert!(include_str!("../../../docs/kubernetes-sidecar.md").contains(probe));
 }
