@@ -256,7 +256,7 @@ fn messages_and_scripts_go_to_the_leader_and_a_script_runs_once_whatever_it_says
     for subscriber in &mut subscribers {
         subscriber.run("SUBSCRIBE c");
     }
-    assert_eq!(connection.run("PUBLISH c message").integer(), 2, "those of the leader and of this node");
+    assert_eq!(connection.run("PUBLISH c message").integer(), 3, "those of all nodes");
     for subscriber in &mut subscribers {
         assert_eq!(subscriber.receive().unwrap().text(), "message c message");
     }

@@ -108,7 +108,9 @@ fn the_sidecar_of_the_manual_is_ready_and_probed_without_a_secret_of_the_members
     let mut probe = gateway.connect();
     wait_for("the probe", PATIENCE, || {
         probe = gateway.connect();
-        probe.run("AUTH probe none").is_ok() && probe.run("RAFT.HEALTH").text() == "ready"
+        // At its first contact the gateway closes the connections that have not logged in yet.
+        let logs_in = probe.call(&["AUTH", "probe", "none"]).is_ok_and(|reply| reply.is_ok());
+        logs_in && probe.call(&["RAFT.HEALTH"]).is_ok_and(|reply| reply.text() == "ready")
     });
     assert_replies(&mut probe, &[("RAFT.HEALTH LIVE", "live"), ("GET k", "NOPERM"), ("INFO", "NOPERM")]);
     assert_replies(&mut gateway.connect(), &[("GET k", "NOAUTH"), ("AUTH admin", "OK"), ("SET k v", "OK")]);
