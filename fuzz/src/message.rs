@@ -13,7 +13,7 @@ use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
 use redisraft_net::OutFrame;
 use redisraft_net::fuzz::{received, sent};
 use redisraft_node::frames::{
-    ComparisonFrame, Encoded, EntryFrame, FailureFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata,
+    ClockFrame, ComparisonFrame, Encoded, EntryFrame, FailureFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata,
     Presence, PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame,
     SliceId, SnapshotFrame, WireError, entry_meta,
 };
@@ -176,6 +176,7 @@ pub fn seeds() -> Seeds {
         ("watched", Frame::Watched(redisraft_model::effects::sieve::Clue::all_of(1, b"job:*:state"))),
         ("slice", Frame::Slices(slice)),
         ("presence", Frame::Presence(PresenceFrame::Presence(presence))),
+        ("time", Frame::Clock(ClockFrame::Time { asked_us: 7, time_ms: 9, is_trusted: true })),
         ("order", Frame::Rotation(order)),
         ("pause", Frame::Fork(ForkFrame::Pause { number: 7, length_us: 2_000_000 })),
         ("append", append),

@@ -1,4 +1,4 @@
-//! Jumps of the wall clock affect neither role changes nor timeouts, and a wrong clock is shown. The shim of
+//! Jumps of the wall clock affect neither role changes nor timeouts, and a wrong clock expires nothing. The shim of
 //! `tests/chaos` sets the clock.
 
 use std::os::unix::fs::FileExt;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::unanswered::{ask, wait_reply};
 use cluster::{CALM, Server, Setup};
-use cluster::{Cluster, Connection, Options, compile_library, holds_within, millis, seconds, serial};
+use cluster::{Cluster, Connection, Options, compile_library, holds_within, millis, seconds, serial, wait_for};
 
 const LIMIT: Duration = seconds(180);
 const PATIENCE: Duration = seconds(60);
@@ -45,6 +45,11 @@ impl Clock {
             file.write_all_at(&offset_us.to_ne_bytes(), CLOCK_OFFSET_AT).expect("a few bytes");
             std::thread::sleep(millis(1));
         })
+    }
+
+    fn shift(&self, offset_us: i64) {
+        let file = std::fs::OpenOptions::new().write(true).open(&self.control).expect("the control file");
+        file.write_all_at(&offset_us.to_ne_bytes(), CLOCK_OFFSET_AT).expect("a few bytes");
     }
 
     fn environment(&self, log: &Path) -> Vec<(String, String)> {
@@ -161,9 +166,8 @@ fn member_with_a_wrong_clock_is_named_and_leads_only_by_force() {
     let _serial = serial(LIMIT);
     let home = tempfile::tempdir().expect("a directory");
     let clock = Clock::build(home.path());
-    let control = std::fs::OpenOptions::new().write(true).open(&clock.control).expect("the control file");
     // At exactly two hours, an estimate that is a moment too low would read "119 min".
-    control.write_all_at(&(2 * HOUR_US + HOUR_US / 60).to_ne_bytes(), CLOCK_OFFSET_AT).expect("a few bytes");
+    clock.shift(2 * HOUR_US + HOUR_US / 60);
     let mut cluster = Cluster::start_calm(2);
     let leader = cluster.serving_leader();
     let leader = cluster.server_at(leader);
@@ -176,7 +180,74 @@ fn member_with_a_wrong_clock_is_named_and_leads_only_by_force() {
     let transfer = format!("RAFT.TRANSFER_LEADER {}", ahead.address());
     let refusal = ask(leader, &transfer);
     assert!(refusal.contains("has a clock") && refusal.contains("FORCE"), "{refusal}");
-    assert!(ahead.log_text().contains(&note));
+    assert!(ahead.log_text().contains("this node has a clock that differs"));
     assert_eq!(ask(leader, &format!("{transfer} FORCE")), "OK");
     wait_reply(&ahead, "RAFT.HEALTH LEADER", &["leader"]);
+    wait_reply(&ahead, "SET key value", &["OK"]);
+}
+
+/// Starts three voters, of which the first leads and the second has the `clock`. The third gets these `arguments`.
+fn voters(clock: &Clock, home: &Path, arguments: &[&str]) -> [Server; 3] {
+    let usual = || Setup::with_module().module_argument("election-timeout=2000");
+    let shifted = Setup { environment: clock.environment(home), ..usual() };
+    let third = arguments.iter().copied().fold(usual(), Setup::module_argument);
+    let servers = [usual(), shifted, third].map(Server::start);
+    assert!(ask(&servers[0], "RAFT.CLUSTER INIT").starts_with("OK"));
+    for server in &servers[1..] {
+        assert!(ask(server, &format!("RAFT.CLUSTER JOIN {}", servers[0].address())).starts_with("OK"));
+    }
+    wait_reply(&servers[0], "RAFT.STATUS", &["Healthy: 3 voters"]);
+    servers
+}
+
+#[test]
+fn elected_node_with_a_wrong_clock_hands_over_before_it_expires_a_lock() {
+    let _serial = serial(LIMIT);
+    let home = tempfile::tempdir().expect("a directory");
+    let clock = Clock::build(home.path());
+    clock.shift(2 * HOUR_US);
+    let [mut leader, _ahead, mut right] = voters(&clock, home.path(), &[]);
+    // Only the node with the wrong clock can win the election, because the other one lacks the lock.
+    right.kill();
+    assert_eq!(ask(&leader, "SET lock first NX EX 3600"), "OK");
+    leader.kill();
+    right.restart();
+    wait_reply(&right, "GET lock", &["first"]);
+    wait_reply(&right, "RAFT.HEALTH LEADER", &["leader"]);
+}
+
+#[test]
+fn leader_whose_clock_jumps_expires_nothing_and_hands_over() {
+    let _serial = serial(LIMIT);
+    let home = tempfile::tempdir().expect("a directory");
+    let clock = Clock::build(home.path());
+    let [first, jumping, third] = voters(&clock, home.path(), &[]);
+    for offset_us in [2 * HOUR_US, -2 * HOUR_US] {
+        clock.shift(0);
+        let transfer = format!("RAFT.TRANSFER_LEADER {}", jumping.address());
+        wait_for("a hand-over", PATIENCE, || [&first, &third].iter().any(|it| ask(it, &transfer) == "OK"));
+        wait_reply(&jumping, "SET lock first EX 3600", &["OK"]);
+        clock.shift(offset_us);
+        // The server expires the key for this read, or stores a time that the other clocks have passed.
+        let mut client = jumping.connect();
+        let reply = client.call(&["GETEX", "lock", "EX", "3600"]);
+        assert!(reply.as_ref().map_or(true, |reply| reply.is_error("")), "{reply:?}");
+        let has_lock = |server: &&Server| ask(server, "GET lock") == "first";
+        wait_for("the lock at the next leader", PATIENCE, || [&first, &third].iter().any(has_lock));
+    }
+}
+
+#[test]
+fn only_dataset_with_a_wrong_clock_serves_once_the_clock_is_set() {
+    let _serial = serial(LIMIT);
+    let home = tempfile::tempdir().expect("a directory");
+    let clock = Clock::build(home.path());
+    clock.shift(2 * HOUR_US);
+    let [mut leader, ahead, witness] = voters(&clock, home.path(), &["witness=yes"]);
+    assert_eq!(ask(&leader, "SET lock first NX EX 3600"), "OK");
+    leader.kill();
+    let force = format!("RAFT.TRANSFER_LEADER {} FORCE", ahead.address());
+    wait_reply(&witness, "RAFT.STATUS", &["UNHEALTHY", "has a clock that differs", &force]);
+    clock.shift(0);
+    wait_reply(&ahead, "GET lock", &["first"]);
 }

@@ -15,7 +15,7 @@
 //! |---|---|---|
 //! | `membership/` | `ClusterMembership` | members, their addresses, and changes of both |
 //! | `clones/` | `Clones` | which process is a node, when several have its id |
-//! | `peers/` | `Peers` | each peer's metadata and liveness |
+//! | `peers/` | `Peers` | each peer's metadata, liveness and clock |
 //! | `replication/` | `LocalServer` | the local server: capture while it leads, the feed while it follows |
 //! | `leadership/` | `Leadership` | the hand-over, and the reasons for one |
 //! | `snapshots/` | `Snapshots` | making and transferring snapshots, and purging the log |
@@ -98,7 +98,7 @@ pub use fatal::Fatal;
 pub use repair::versions;
 use report::Reports;
 pub use stored_entries::StoredEntries;
-pub use world::{AsideJob, Damage, World};
+pub use world::{AsideJob, ClockReading, Damage, World};
 
 use redisraft_model::settings::Settings;
 use std::sync::Arc;
@@ -287,6 +287,7 @@ impl Node {
             Ok(Frame::Slices(frame)) => self.on_slice_frame(world, from, frame)?,
             Ok(Frame::Rotation(frame)) => self.on_rotation_frame(world, from, frame),
             Ok(Frame::Presence(frame)) => self.on_presence_frame(world, from, frame),
+            Ok(Frame::Clock(frame)) => self.on_clock_frame(world, from, frame),
             Ok(Frame::Fork(frame)) => self.on_fork_frame(world, from, frame),
             Ok(Frame::Rollback(frame)) => self.server.on_rollback_frame(from, frame),
             Ok(Frame::Failure(frame)) => self.on_failure_frame(world, from, frame),
@@ -341,6 +342,7 @@ impl Node {
         world.send(peer, Frame::Membership(self.membership.announcement()));
         self.send_metadata(world, peer);
         self.send_latest_fork(world, peer);
+        self.peers.clocks.ask_again();
         self.sharing.differences.tell_again();
         self.take_early_notices(world, peer)?;
         self.repair.entries.peer_up();
@@ -388,6 +390,8 @@ impl Node {
         self.refuse_last_conversion()?;
         // Before the watch, which would make a leader hand over for a doubt that it has just given up.
         versions::pump_doubts(self, world)?;
+        // Before the capture and the promotion, which depend on the verdict on the clock.
+        self.pump_clocks(world);
         self.watch(world)?;
         // Before the log is read below: reports new corrupt entries to the core, and restores those still in memory.
         self.pump_repair(world)?;

@@ -352,6 +352,7 @@ impl Node {
                 conn_errors: link.errors,
                 conn_oks: link.connects,
                 server: self.server_of(world, *id),
+                clock_ahead_ms: self.peers.clocks.ahead_ms(*id, self.id),
                 sentinel_port: self
                     .peers
                     .metadata_of(*id)

@@ -25,6 +25,10 @@ pub trait World {
     fn wall_clock_ms(&self) -> Option<u64> {
         None
     }
+    /// Reads the clock by which the local server expires keys. With `None` the node compares no clocks.
+    fn read_clocks(&self) -> Option<ClockReading> {
+        None
+    }
     /// A fresh id for a replication stream: 40 hex characters.
     fn fresh_replid(&mut self) -> String;
     fn bridge(&self) -> &Bridge;
@@ -160,6 +164,14 @@ pub trait World {
     fn capture_read(&mut self, parse: &mut dyn FnMut(&[u8]) -> usize);
     fn capture_acknowledge(&mut self, offset: u64);
     fn capture_stop(&mut self);
+}
+
+/// The monotonic clock and the time of day at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    pub now_us: u64,
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
 }
 
 /// The damage that the log has found in this process.

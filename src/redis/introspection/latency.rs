@@ -4,7 +4,6 @@
 use crate::redis::clients::Serving;
 use crate::redis::sys::api::{self, Ctx};
 use redisraft_introspection::status::Overview;
-use redisraft_introspection::status::clocks::ClockWatch;
 use redisraft_introspection::status::latency::slowlog::SlowLog;
 use redisraft_introspection::status::latency::watch::Watch;
 use redisraft_introspection::status::latency::window::{SECOND_US, Second, Window};
@@ -12,8 +11,7 @@ use redisraft_introspection::status::latency::{MIN_THRESHOLD_US, diagnosis};
 use redisraft_machine::network::Segments;
 use redisraft_machine::scheduler::{RunQueue, Throttle};
 use redisraft_model::bridge::meters::Reading;
-use redisraft_model::status::preflight::Ineligibility;
-use redisraft_model::status::timings::{Timings, Work};
+use redisraft_model::status::timings::Work;
 use redisraft_model::status::{Connection, Role, Status};
 use redisraft_model::time::clock;
 use std::cell::{Cell, RefCell};
@@ -46,7 +44,6 @@ pub struct Latency {
     run_queue: RefCell<RunQueue>,
     throttle: RefCell<Throttle>,
     segments: RefCell<Segments>,
-    clock: RefCell<ClockWatch>,
     slow_log: RefCell<SlowLog>,
     window: RefCell<Window>,
     watch: RefCell<Watch>,
@@ -119,14 +116,8 @@ impl Latency {
         self.feed_monitor(&second);
         let mut window = self.window.borrow_mut();
         window.add(second);
-        let overview = Overview::of(&status);
-        let clock = UNIX_EPOCH.elapsed().ok().map(|time| overview.own_clock(time.as_millis() as u64));
-        serving.bridge.findings.set_timings(Timings { clock, ..window.timings(threshold_us) });
-        serving
-            .bridge
-            .findings
-            .set_ineligibility(Ineligibility::Clock, self.clock.borrow_mut().look(&overview));
-        let findings = diagnosis::findings(&overview);
+        serving.bridge.findings.set_timings(window.timings(threshold_us));
+        let findings = diagnosis::findings(&Overview::of(&status));
         for (level, line) in self.watch.borrow_mut().look(&status, &findings, now_us) {
             log::log!(level, "{line}");
         }

@@ -60,6 +60,7 @@ pub const EXPECTED: &[&str] = &[
     "child killed by a load",
     "chain",
     "clock disturbed",
+    "clock found wrong",
     "connection half open",
     "copies have a leader",
     "copy recognised",

@@ -88,6 +88,7 @@ impl Simulation {
             let machine = &mut self.machines[host];
             machine.disk.heal();
             machine.slow_sync_us = 0;
+            machine.wall_skew_ms %= crate::machine::RIGHT_SKEW_MS;
             machine.crash_in_recovery = false;
             machine.paused_until_us = machine.paused_until_us.min(now_us);
             machine.stalled_until_us = machine.stalled_until_us.min(now_us);

@@ -30,6 +30,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+/// Wall clocks that are less far apart than this count as right, whatever the error of their comparison.
+pub const RIGHT_SKEW_MS: u64 = 500;
+
 pub struct Machine {
     host: Host,
     pub addresses: Addresses,
@@ -132,7 +135,7 @@ impl Machine {
             },
             disk: SimDisk::new(Random::new(seed, 200 + host as u64)),
             clock: Clock::new(random.below(1 << 40), rate_ppm),
-            wall_skew_ms: random.below(2_000),
+            wall_skew_ms: random.below(RIGHT_SKEW_MS),
             life: 0,
             process: None,
             settings: Arc::new(Settings {

@@ -356,6 +356,10 @@ impl Process {
             coverage::mark("leader's disk is far behind");
         }
         let status = self.world.bridge.status();
+        let own = status.member(status.node_id).and_then(|own| own.reported.preflight.ineligibility);
+        if own == Some(redisraft_model::status::preflight::Ineligibility::Clock) {
+            coverage::mark("clock found wrong");
+        }
         let HandoverStatus { disk_stalls, main_stalls, .. } = status.handover;
         let (disk, main) = std::mem::replace(&mut self.stalls, (disk_stalls, main_stalls));
         for (stalled, mark) in [

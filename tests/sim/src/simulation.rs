@@ -525,8 +525,10 @@ impl Simulation {
         self.show_peers(host);
         let has_threads = self.plan.has(Feature::Backups) || self.plan.has(Feature::Restores);
         let wall_clock_ms = has_threads.then(|| self.wall_clock_ms(host));
+        let time_ms = self.machines[host].server_clock_ms(now_us);
         let process = self.machines[host].process.as_mut().expect("checked above");
         process.world.wall_clock_ms = wall_clock_ms;
+        process.world.server_clock = Some(redisraft_node::ClockReading { now_us: local_us, time_ms });
         process.world.wake_raft.take();
         let ended = process.raft_turn(local_us);
         self.judge.note_commit(process.node.as_ref().map_or(0, |node| node.raft().commit()), now_us);

@@ -14,7 +14,7 @@ use redisraft_model::server::version::Server;
 use redisraft_net::{Caller, Incarnation, OLDEST_VERSION};
 use redisraft_node::frames::{Encoded, kinds};
 use redisraft_node::report::{LogReport, PeerReport};
-use redisraft_node::{Damage, World};
+use redisraft_node::{ClockReading, Damage, World};
 use redisraft_storage::log::{self, CorruptEntry, Entry, LogError, WriteRequest};
 use redisraft_storage::snapshot::Job;
 use std::cell::Cell;
@@ -56,6 +56,8 @@ pub struct SimWorld {
     pub logs_timestamps: bool,
     /// The wall clock, in seeds whose machines must roughly agree on it.
     pub wall_clock_ms: Option<u64>,
+    /// The clock by which the server expires keys, at `now_us`.
+    pub server_clock: Option<ClockReading>,
     pub random: Random,
     pub bridge: Arc<Bridge>,
     pub wake_raft: Wake,
@@ -113,6 +115,7 @@ impl SimWorld {
             logs_timestamps: false,
             notes: Vec::new(),
             wall_clock_ms: None,
+            server_clock: None,
             random,
             bridge: Arc::new(Bridge::new(wake_raft.closure(), wake_main.closure())),
             wake_raft,
@@ -185,6 +188,10 @@ impl World for SimWorld {
     /// The wall clock runs fast, so that a short run has idle periods.
     fn wall_clock_ms(&self) -> Option<u64> {
         self.logs_timestamps.then_some(self.wall_clock_ms.unwrap_or(self.now_us / 50))
+    }
+
+    fn read_clocks(&self) -> Option<ClockReading> {
+        self.server_clock
     }
 
     fn fresh_replid(&mut self) -> String {

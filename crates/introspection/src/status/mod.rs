@@ -4,7 +4,7 @@
 //! All of it is computed from the published [`Status`], so it needs no leader and never waits.
 
 pub mod advice;
-pub mod clocks;
+mod clocks;
 mod condition;
 mod failure_tolerance;
 pub mod gateways;
@@ -23,6 +23,7 @@ use condition::Condition;
 use failure_tolerance::{Contribution, Voter};
 use redisraft_consensus::NodeId;
 use redisraft_model::status::health::{Health, Problem};
+use redisraft_model::status::preflight::Ineligibility;
 use redisraft_model::status::{MemberStatus, Status};
 use redisraft_net::DialFault;
 
@@ -52,8 +53,19 @@ impl AssessedMember<'_> {
         })
     }
 
+    /// The obstacle of a member that seems merely to wait or to load. Waiting does not end such an obstacle.
+    fn hidden_obstacle(&self) -> Option<Ineligibility> {
+        use Ineligibility::{Clients, Clock, Descriptors};
+        let waits = matches!(self.condition, Condition::Unhealthy(Problem::Loading | Problem::NoLeader));
+        let obstacle = self.member.reported.preflight.ineligibility;
+        obstacle.filter(|it| waits && matches!(it, Clients | Descriptors | Clock))
+    }
+
     fn sentence(&self) -> String {
         let MemberStatus { addr, reported, .. } = self.member;
+        if let Some(obstacle) = self.hidden_obstacle() {
+            return format!("{addr} {}", obstacle.phrase());
+        }
         if let Some(unanswered) =
             reported.unanswered.as_ref().filter(|_| self.condition == Condition::Blocked)
         {
@@ -204,7 +216,7 @@ impl<'s> Overview<'s> {
         for assessed in &self.members {
             let addr = &assessed.member.addr;
             match assessed.condition {
-                Condition::Unhealthy(Problem::NoLeader) if !has_leader => {}
+                Condition::Unhealthy(Problem::NoLeader) if !has_leader && assessed.hidden_obstacle().is_none() => {}
                 Condition::Ready if assessed.member.voting && assessed.member.node_role.declines_vote => {
                     problems.push(format!("{addr} has raft.voter no, and still votes"))
                 }

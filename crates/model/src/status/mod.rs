@@ -127,6 +127,8 @@ pub struct MemberStatus {
     pub conn_oks: u64,
     /// The member's server, if it has reported it.
     pub server: Option<Server>,
+    /// How far the member's clock is ahead of this node's, if the two have been compared.
+    pub clock_ahead_ms: Option<i64>,
     /// The `raft.sentinel-port` of another member, if it has reported one.
     pub sentinel_port: Option<u16>,
     /// The users and settings in which it differs from most voters, such as `users,maxmemory`; empty if in none.

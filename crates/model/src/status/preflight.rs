@@ -2,6 +2,9 @@
 //!
 //! No guarantee depends on it, and it never makes a node unready: a probe must not take a working node out.
 
+/// Two clocks that are this far apart differ.
+pub const CLOCK_TOLERANCE_MS: u64 = 2000;
+
 /// Why a node would refuse clients if it led. The gravest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ineligibility {

@@ -41,14 +41,6 @@ pub struct Pause {
     pub recent_secs: u64,
 }
 
-/// A node's time of day in milliseconds since 1970, and a lower bound on how far that time is behind the member whose
-/// clock is furthest ahead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Clock {
-    pub time_ms: u64,
-    pub behind_ms: u64,
-}
-
 /// A timing is `None` if the last minute had no such event. Only a leader has `write`, `commit` and `round_trips`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timings {
@@ -68,7 +60,6 @@ pub struct Timings {
     pub throttle: Option<Timing>,
     /// The percentage of retransmissions among the TCP segments that the node's host has sent in the last few seconds.
     pub resent_percent: u64,
-    pub clock: Option<Clock>,
     pub round_trips: Vec<(NodeId, Timing)>,
     /// The latest first.
     pub pauses: Vec<Pause>,

@@ -108,6 +108,11 @@ kinds! {
         Presence = 112 since 4,
         Duplicate = 113 since 4,
     }
+    Clock {
+        Ask = 116 since 5,
+        Time = 117 since 5,
+        Excuse = 118 since 5,
+    }
     Fork {
         Ask = 120 since 4,
         Agree = 121 since 4,

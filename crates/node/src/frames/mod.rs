@@ -3,6 +3,7 @@
 //! On the wire a frame is a kind, a header and a payload. Received bytes are untrusted: a frame that is too short, is too
 //! long or fails its checksum is a [`WireError`], and no handler sees any part of it.
 
+mod clock;
 mod comparison;
 mod entry;
 mod failure;
@@ -24,6 +25,7 @@ mod timings;
 mod watched;
 
 use bytes::Bytes;
+pub use clock::ClockFrame;
 pub use comparison::ComparisonFrame;
 pub use entry::EntryFrame;
 pub use failure::FailureFrame;
@@ -72,6 +74,8 @@ pub enum Frame {
     Rotation(RotationFrame),
     /// Where a process is, and what it holds.
     Presence(PresenceFrame),
+    /// The comparison of clocks.
+    Clock(ClockFrame),
     /// The turns and announcements of forks.
     Fork(ForkFrame),
     /// The states of the keys that a deposed leader rolls back.
@@ -94,6 +98,7 @@ impl Frame {
             Frame::Slices(frame) => slices::encode(frame),
             Frame::Rotation(frame) => rotation::encode(frame),
             Frame::Presence(frame) => presence::encode(frame),
+            Frame::Clock(frame) => clock::encode(frame),
             Frame::Fork(frame) => fork::encode(frame),
             Frame::Rollback(frame) => rollback::encode(frame),
             Frame::Failure(frame) => failure::encode(frame),
@@ -117,6 +122,7 @@ impl Frame {
             Family::Comparison => comparison::decode(kind, header, payload.bytes).map(Frame::Comparison),
             Family::Slices => slices::decode(kind, header, payload.bytes).map(Frame::Slices),
             Family::Presence => presence::decode(kind, header, payload.bytes).map(Frame::Presence),
+            Family::Clock => clock::decode(kind, header, payload.bytes).map(Frame::Clock),
             Family::Fork => fork::decode(kind, header, payload.bytes).map(Frame::Fork),
             Family::Failure => failure::decode(kind, header, payload.bytes).map(Frame::Failure),
             Family::Rollback => rollback::decode(kind, header, payload.bytes).map(Frame::Rollback),

@@ -1,7 +1,7 @@
 //! The form of [`Timings`] in a node's metadata: one line `timing=KIND WORD ..` for each part.
 
 use redisraft_model::status::timings::{
-    Clock, MAX_PAUSES, MAX_ROUND_TRIPS, Pause, Timing, Timings, Work, is_command_name,
+    MAX_PAUSES, MAX_ROUND_TRIPS, Pause, Timing, Timings, Work, is_command_name,
 };
 use std::str::Split;
 
@@ -19,9 +19,6 @@ pub(super) fn to_lines(timings: &Timings) -> String {
     if timings.resent_percent > 0 {
         text += &format!("\ntiming=resent {}", timings.resent_percent);
     }
-    text.extend(
-        timings.clock.map(|Clock { time_ms, behind_ms }| format!("\ntiming=clock {time_ms} {behind_ms}")),
-    );
     text.extend(timings.round_trips.iter().map(|(id, timing)| line(&format!("round_trip {id}"), *timing)));
     for Pause { work, longest_us, age_secs, recent_secs } in &timings.pauses {
         let work = match work {
@@ -48,7 +45,6 @@ pub(super) fn parse_into(timings: &mut Timings, value: &str) -> Option<()> {
         "cpu" => timings.cpu = Some(timing(words)?),
         "throttle" => timings.throttle = Some(timing(words)?),
         "resent" => timings.resent_percent = number(words)?,
-        "clock" => timings.clock = Some(Clock { time_ms: number(words)?, behind_ms: number(words)? }),
         "round_trip" if timings.round_trips.len() < MAX_ROUND_TRIPS => {
             timings.round_trips.push((number(words)?, timing(words)?))
         }
@@ -102,7 +98,6 @@ mod tests {
             cpu: Some(timing(6)),
             throttle: Some(timing(7)),
             resent_percent: 30,
-            clock: Some(Clock { time_ms: 8, behind_ms: 9 }),
             round_trips: vec![(2, timing(5))],
             pauses: works.map(|work| Pause { work, longest_us: 8, age_secs: 6, recent_secs: 1 }).into(),
         };

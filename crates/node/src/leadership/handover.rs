@@ -155,7 +155,7 @@ impl Handover {
     }
 
     /// Ends the pause between two unrequested attempts, because the reasons for one have changed.
-    pub(super) fn end_pause(&mut self, now_us: u64) {
+    pub fn end_pause(&mut self, now_us: u64) {
         self.next_offer_us = now_us;
     }
 

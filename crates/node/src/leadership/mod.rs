@@ -49,6 +49,7 @@ mod target;
 mod view;
 mod watchdog;
 
+use crate::frames::{ClockFrame, Frame};
 use crate::{Fatal, Node, World};
 use handover::{Cause, Effect, Handover, Step};
 use mixed_versions::MixedVersions;
@@ -142,6 +143,11 @@ impl Node {
         fit.map(|peer| (peer.id, peer.progress.matched)).collect()
     }
 
+    /// Whether this node leads, and knows a voter to which it could hand over.
+    fn has_candidate<W: World>(&self, world: &W, now_us: u64) -> bool {
+        self.raft.role() == Role::Leader && self.leadership_view(world, now_us).candidates().next().is_some()
+    }
+
     fn leadership_view<W: World>(&self, world: &W, now_us: u64) -> View {
         let member = |id, votes| Member {
             votes,
@@ -162,6 +168,7 @@ impl Node {
                 phrase,
                 is_troubled: fitness::is_troubled(metadata),
                 differs: self.sharing.differences.is_outvoted(id),
+                has_wrong_clock: self.peers.clocks.is_wrong(id),
                 has_failed: self.leadership.handover.failed_target() == Some(id),
             }
         };
@@ -172,6 +179,7 @@ impl Node {
             role: self.settings.node_role(),
             server: world.server(),
             ineligibilities: self.findings().ineligibilities.iter().copied().collect(),
+            has_wrong_clock: self.has_wrong_clock(),
             is_hindered: self.settings.witness
                 || self.abstains()
                 || self.has_full_disk(world)
@@ -198,11 +206,17 @@ impl Node {
 
     /// `RAFT.TRANSFER_LEADER node FORCE`.
     pub fn on_forced_transfer<W: World>(&mut self, world: &mut W, request_id: RequestId, target: NodeId) {
-        if self.raft.role() == Role::Leader
-            && !self.leadership.is_handing_over()
-            && let Err(reason) = self.begin_handover(world, Some(target))
-        {
-            return world.bridge().answer(request_id, Answer::Refused(reason));
+        if self.raft.role() == Role::Leader && !self.leadership.is_handing_over() {
+            if target == self.id && self.has_wrong_clock() && !self.settings.witness {
+                self.peers.clocks.excuse(self.id, self.raft.term());
+                return world.bridge().answer(request_id, Answer::Ok);
+            }
+            if let Err(reason) = self.begin_handover(world, Some(target)) {
+                return world.bridge().answer(request_id, Answer::Refused(reason));
+            }
+            if self.peers.clocks.is_wrong(target) {
+                world.send(target, Frame::Clock(ClockFrame::Excuse { term: self.raft.term() + 1 }));
+            }
         }
         self.on_transfer(world, request_id, Some(target));
     }
@@ -333,7 +347,7 @@ impl Node {
         } else {
             self.settings.server_timeout_us()
         };
-        let is_idle = leads && !self.server.serves();
+        let is_idle = leads && !self.server.serves() && !self.has_wrong_clock();
         // A promotion is waited for, as it ends within moments.
         let replacement =
             match self.leadership.not_ready.is_overdue(is_idle, limit_us, now_us) && self.server.is_shut() {
@@ -348,6 +362,7 @@ impl Node {
             || self.leadership.is_unfit
             || (disk && !self.server.outage.refuses_writes())
             || self.repair.datasets.differs()
+            || (self.has_wrong_clock() && self.server.is_shut() && self.has_candidate(world, now_us))
             || is_stuck;
         if leads && should_go && !self.settings.witness && self.leadership.handover.take_offer(now_us) {
             if let Some(successor) = replacement {

@@ -5,7 +5,8 @@
 //! higher rank once that has been fit without a break for a while. That time doubles after each attempt, so a node that fails
 //! whenever it leads is tried ever less often.
 //!
-//! A node that was elected while ineligible to lead, or whose certificate is not valid, hands over to any fit voter.
+//! A node that was elected while ineligible to lead, or whose certificate or clock has become wrong, hands over to any
+//! fit voter.
 //! Other ineligibilities that arise while it leads cause no hand-over: they come with the clients, and would follow
 //! them to the next leader.
 //!
@@ -123,8 +124,7 @@ impl Placement {
     fn own_ineligibility(&self, view: &View) -> Option<Ineligibility> {
         let is_own = |ineligibility: &Ineligibility| match ineligibility {
             Ineligibility::Certificate => true,
-            // Keys have expired by this clock already, and a hand-over would be another jump of the time.
-            Ineligibility::Clock => false,
+            Ineligibility::Clock => view.has_wrong_clock,
             _ => self.was_elected_hindered,
         };
         view.ineligibilities.iter().copied().find(is_own)

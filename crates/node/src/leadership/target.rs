@@ -22,10 +22,14 @@ fn choose(view: &View, named: Option<NodeId>, must_go: bool, needed: Fitness) ->
         Some(id) => check(view, id)?,
         None => best(view, must_go).ok_or_else(|| {
             let has_witness = view.members.values().any(|member| member.is_witness);
-            format!(
-                "no other voter {}is reachable{LEADS_ON}",
-                if has_witness { "with a dataset " } else { "" }
-            )
+            let has_wrong_clock = view.peers.iter().any(|peer| peer.has_wrong_clock);
+            let kind = match (has_witness, has_wrong_clock) {
+                (true, true) => "with a dataset and a right clock ",
+                (true, false) => "with a dataset ",
+                (false, true) => "with a right clock ",
+                (false, false) => "",
+            };
+            format!("no other voter {kind}is reachable{LEADS_ON}")
         })?,
     };
     if *fitness < needed {

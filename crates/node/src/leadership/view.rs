@@ -16,6 +16,8 @@ pub(super) struct View {
     pub server: Option<Server>,
     /// Why this node would refuse or delay clients.
     pub ineligibilities: Vec<Ineligibility>,
+    /// This node's clock is wrong, and no administrator has forced it to lead.
+    pub has_wrong_clock: bool,
     /// This leader is no better than a voter that cannot serve.
     pub is_hindered: bool,
     /// All members, also this node.
@@ -45,14 +47,16 @@ pub(super) struct Peer {
     pub is_troubled: bool,
     /// Its users or settings differ from those of most voters.
     pub differs: bool,
+    pub has_wrong_clock: bool,
     /// It was the target of the last hand-over, which failed.
     pub has_failed: bool,
 }
 
 impl View {
-    /// The peers to which leadership may be handed (V4).
+    /// The peers to which leadership may be handed (V4). One with a wrong clock would not serve.
     pub fn candidates(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.iter().filter(|peer| !peer.progress.learner && !peer.role.is_witness && peer.is_reachable)
+        let voters = self.peers.iter().filter(|peer| !peer.progress.learner && !peer.role.is_witness);
+        voters.filter(|peer| peer.is_reachable && !peer.has_wrong_clock)
     }
 
     pub fn reachable_peer(&self, id: NodeId) -> Option<&Peer> {

@@ -3,6 +3,7 @@
 //! `records.rs` stores what the peers have reported. The other files decide what this node reports, and when. This file
 //! gathers their input from the other components, and sends the frames. It does the same for `node/forks/`.
 
+mod clocks;
 pub(super) mod failure_detector;
 mod health;
 mod metadata;
@@ -12,10 +13,11 @@ mod reach;
 mod records;
 mod warnings;
 
-use crate::frames::{EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame};
+use crate::frames::{ClockFrame, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame};
 use crate::limits::MEMORY_SEGMENT_MAX_BYTES;
 use crate::timeline::taps::DEMAND_US;
 use crate::{Node, World, forks};
+use clocks::Clocks;
 use failure_detector::{FailureDetector, NO_ENTRY};
 use health::PeerLags;
 use metadata::{Broadcast, ProgressReports};
@@ -38,6 +40,7 @@ use warnings::{Contact, Warnings};
 /// The reports and the liveness of each peer, and this node's own reports.
 #[derive(Default)]
 pub(super) struct Peers {
+    pub clocks: Clocks,
     records: Records,
     failures: FailureDetector,
     lags: PeerLags,
@@ -460,6 +463,51 @@ impl Node {
                 members.0.keys().filter_map(|id| Some((*id, self.trouble_of(world, *id)?))).collect();
             self.peers.warnings.look(members, &troubles, now_us);
         }
+    }
+}
+
+/// The comparison of clocks.
+impl Node {
+    /// Whether this node must not begin to serve, because its clock is wrong.
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        self.peers.clocks.forbids_serving(self.id, self.raft.term())
+    }
+
+    pub(crate) fn on_clock_frame<W: World>(&mut self, world: &mut W, from: NodeId, frame: ClockFrame) {
+        if let Some(answer) = self.drive_clocks(world, |clocks, view| clocks.on_frame(view, from, frame)) {
+            world.send(from, Frame::Clock(answer));
+        }
+    }
+
+    pub(crate) fn pump_clocks<W: World>(&mut self, world: &mut W) {
+        if let Some(question) = self.drive_clocks(world, Clocks::question) {
+            let peers = self.members().0.keys().filter(|id| **id != self.id);
+            peers.for_each(|peer| world.send(*peer, Frame::Clock(question)));
+        }
+    }
+
+    /// Reads the clock, lets [`Clocks`] `decide`, and reports a change of the verdict on this node.
+    fn drive_clocks<W: World>(
+        &mut self,
+        world: &W,
+        decide: impl FnOnce(&mut Clocks, &clocks::View) -> Option<ClockFrame>,
+    ) -> Option<ClockFrame> {
+        let (members, reading) = (self.membership.history.latest(), world.read_clocks()?);
+        let view = clocks::View { id: self.id, term: self.raft.term(), members, reading };
+        let clocks = &mut self.peers.clocks;
+        let was_wrong = clocks.is_wrong(self.id);
+        clocks.read(&view);
+        let frame = decide(clocks, &view);
+        let is_wrong = clocks.is_wrong(self.id);
+        if is_wrong != was_wrong {
+            match is_wrong {
+                true => log::warn!("this node {}", Ineligibility::Clock.phrase()),
+                false => log::info!("the clock of this node is no longer seen to differ from the others"),
+            }
+            world.bridge().findings.set_ineligibility(Ineligibility::Clock, is_wrong);
+            self.leadership.handover.end_pause(reading.now_us);
+        }
+        frame
     }
 }
 

@@ -79,6 +79,9 @@ impl Node {
         if !matches!(world.bridge().self_test(), SelfTest::Passed(_)) {
             return; // G2
         }
+        if self.has_wrong_clock() || self.peers.clocks.is_in_doubt() {
+            return; // a master would begin to expire keys at once
+        }
         world.bridge().want_applied(last);
         if world.bridge().applied() < last || self.server.failures.is_in_doubt() {
             return;
@@ -194,6 +197,15 @@ impl Node {
     pub(crate) fn pump_capture<W: World>(&mut self, world: &mut W) -> Result<(), Fatal> {
         self.reopen_silent_capture(world);
         self.server.keep_capture_open(world);
+        // This turn has read the clock after the stream's bytes had arrived, so no early expiry gets into the log.
+        if self.server.epoch().is_some() {
+            if self.peers.clocks.has_jumped() {
+                log::warn!("the clock has jumped: this node stops serving, and undoes what it has not logged yet");
+                self.leadership_lost(world);
+            } else if self.peers.clocks.is_in_doubt() {
+                return Ok(()); // the answers of the peers trigger another turn
+            }
+        }
         let is_held = self.log_hold.holds(world.now_us());
         if self.server.role.leading().is_some_and(|leading| leading.reload_due)
             && !self.leadership.is_handing_over()

@@ -6,7 +6,7 @@ use crate::frames::Encoded;
 use crate::limits::{ENTRY_TARGET_BYTES, EXACT_ENTRIES};
 use crate::report::{LogReport, PeerReport};
 use crate::rotation::Keyring;
-use crate::{AsideJob, Damage, World};
+use crate::{AsideJob, ClockReading, Damage, World};
 use bytes::Bytes;
 use redisraft_consensus::{NodeId, Position};
 use redisraft_model::bridge::Bridge;
@@ -140,6 +140,16 @@ impl World for RealWorld {
 
     fn wall_clock_ms(&self) -> Option<u64> {
         UNIX_EPOCH.elapsed().ok().map(|since| since.as_millis() as u64)
+    }
+
+    fn read_clocks(&self) -> Option<ClockReading> {
+        // A pause of this thread between the two clocks would look like a jump of the time of day.
+        loop {
+            let (now_us, time_ms) = (clock::now_us(), self.wall_clock_ms().unwrap_or(0));
+            if clock::now_us() - now_us < 10_000 {
+                return Some(ClockReading { now_us, time_ms });
+            }
+        }
     }
 
     fn fresh_replid(&mut self) -> String {

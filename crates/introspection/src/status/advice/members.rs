@@ -21,6 +21,7 @@ impl Advice<'_> {
             {
                 None
             }
+            _ if let Some(obstacle) = assessed.hidden_obstacle() => self.for_ineligibility(addr, obstacle),
             Condition::Ready => {
                 reported.preflight.ineligibility.and_then(|it| self.for_ineligibility(addr, it))
             }
@@ -272,6 +273,19 @@ impl Advice<'_> {
         step(format!("Wait until {addr} has caught up. If its LAG grows, see docs/slow.md"), [])
     }
 
+    /// A wrong clock needs a step only while it may be the reason why nobody serves.
+    fn for_clock(&self, addr: &str) -> Option<Step> {
+        let leader = self.overview.status.heard_leader()?;
+        let is_loading = leader.reported.health.as_ref()?.problem == Some(Problem::Loading);
+        (leader.node_role.is_witness || leader.addr == addr && is_loading).then(|| {
+            let text = format!(
+                "Set the clock of {addr}, or start a node that has a dataset and a right clock. The cluster then resumes \
+                 by itself. Only if KEYS MAY EXPIRE AT THE WRONG TIME, let it serve as it is:"
+            );
+            step(text, [self.cli(&leader.addr, &format!("RAFT.TRANSFER_LEADER {addr} FORCE"))])
+        })
+    }
+
     fn for_ineligibility(&self, addr: &str, ineligibility: Ineligibility) -> Option<Step> {
         let (text, commands): (&str, &[&str]) = match ineligibility {
             Ineligibility::Clients => (
@@ -289,12 +303,12 @@ impl Advice<'_> {
             Ineligibility::Busy => {
                 ("end the script, or look the command up afterwards:", &["SCRIPT KILL", "SLOWLOG GET 3"])
             }
+            Ineligibility::Clock => return self.for_clock(addr),
             // These reasons not to lead end by themselves, or their own message says what to do.
             Ineligibility::Shutdown
             | Ineligibility::Loading
             | Ineligibility::Certificate
             | Ineligibility::PlainPort
-            | Ineligibility::Clock
             | Ineligibility::Other => return None,
         };
         Some(step(format!("At {addr}, {text}"), commands.iter().map(|command| self.cli(addr, command))))

@@ -82,7 +82,6 @@ impl Window {
                 .timing(|second| second.throttle_us.map(Reading::of_one))
                 .filter(|timing| timing.worst_us > 0),
             resent_percent: self.resent_percent(),
-            clock: None,
             round_trips: peers.filter_map(|(peer, _)| Some((*peer, self.round_trip(*peer)?))).collect(),
             pauses: self.pauses(),
         }
