@@ -13,9 +13,9 @@ use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
 use redisraft_net::OutFrame;
 use redisraft_net::fuzz::{received, sent};
 use redisraft_node::frames::{
-    ClockFrame, ComparisonFrame, Encoded, EntryFrame, FailureFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata,
-    Presence, PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed, SliceFrame,
-    SliceId, SnapshotFrame, WireError, entry_meta,
+    ClockFrame, ComparisonFrame, Encoded, EntryFrame, FailureFrame, ForkFrame, Frame, MembershipFrame,
+    NodeMetadata, Presence, PresenceFrame, ReadFrame, ReadRequest, RollbackFrame, RotationFrame, Sealed,
+    SliceFrame, SliceId, SnapshotFrame, WireError, entry_meta,
 };
 use redisraft_resp::{Limits, parse_command};
 use redisraft_storage::log::{Entry, Kind, Secrets};

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use crate::unanswered::{ask, wait_reply};
 use cluster::{CALM, Server, Setup};
-use cluster::{Cluster, Connection, Options, compile_library, holds_within, millis, seconds, serial, wait_for};
+use cluster::{
+    Cluster, Connection, Options, compile_library, holds_within, millis, seconds, serial, wait_for,
+};
 
 const LIMIT: Duration = seconds(180);
 const PATIENCE: Duration = seconds(60);

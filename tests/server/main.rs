@@ -73,6 +73,7 @@ mod move_in;
 mod native;
 mod newer_commands;
 mod once;
+mod overload;
 mod partition;
 mod pause;
 mod pipelined_reads;

@@ -60,7 +60,7 @@ pub enum Fact {
     /// A command is running, be it inside the module.
     IsInCommand,
     RunsScript,
-    /// The leader's disk is so far behind that the stream is not read.
+    /// The leader's disk or the followers' servers are so far behind that writers are held back.
     IsBehind,
     /// The server has the client between `MULTI` and `EXEC`.
     IsQueuing,

@@ -500,7 +500,7 @@ impl Gate {
             return true;
         }
         if shows == Shows::Anything
-            && self.progress.uncommitted_bytes() > self.limits.uncommitted
+            && (self.progress.uncommitted_bytes() > self.limits.uncommitted || self.bridge.is_behind())
             && !connection.is_cut
         {
             connection.keep(Need { committed: batch, ..Need::default() }, std::iter::empty(), 0);

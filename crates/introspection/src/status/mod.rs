@@ -216,7 +216,8 @@ impl<'s> Overview<'s> {
         for assessed in &self.members {
             let addr = &assessed.member.addr;
             match assessed.condition {
-                Condition::Unhealthy(Problem::NoLeader) if !has_leader && assessed.hidden_obstacle().is_none() => {}
+                Condition::Unhealthy(Problem::NoLeader)
+                    if !has_leader && assessed.hidden_obstacle().is_none() => {}
                 Condition::Ready if assessed.member.voting && assessed.member.node_role.declines_vote => {
                     problems.push(format!("{addr} has raft.voter no, and still votes"))
                 }

@@ -589,8 +589,8 @@ impl Bridge {
         self.answered.store(self.asked.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
-    /// Whether the leader's disk is so far behind that the replication stream is not being read. Any client that adds
-    /// to the stream must then wait, even if its command needs no commit.
+    /// Whether the leader's disk or the followers' servers are so far behind that writers are held back. Any client that
+    /// adds to the stream must then wait, even if its command needs no commit.
     pub fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Relaxed)
     }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 /// A node that needs longer to store or to execute an entry is still catching up.
 pub const MAX_LAG_MS: u64 = 2000;
+/// A leader slows its writers down while the servers of all its successors lag by this much.
+pub const BRAKE_LAG_MS: u64 = 500;
 
 /// Why a node is less than a full member, by its own account. The numbers are those on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

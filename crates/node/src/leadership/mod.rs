@@ -163,6 +163,7 @@ impl Node {
                 role: self.node_role_of(id),
                 server: self.server_of(world, id),
                 is_reachable: self.may_answer(id, &progress, now_us),
+                applied: metadata.map(|metadata| metadata.applied),
                 is_current: self.is_current(&progress, now_us),
                 fitness,
                 phrase,
@@ -176,6 +177,7 @@ impl Node {
             id: self.id,
             now_us,
             last: self.raft.last().index,
+            commit: self.raft.commit(),
             role: self.settings.node_role(),
             server: world.server(),
             ineligibilities: self.findings().ineligibilities.iter().copied().collect(),
@@ -349,11 +351,17 @@ impl Node {
         };
         let is_idle = leads && !self.server.serves() && !self.has_wrong_clock();
         // A promotion is waited for, as it ends within moments.
-        let replacement =
-            match self.leadership.not_ready.is_overdue(is_idle, limit_us, now_us) && self.server.is_shut() {
-                true => self.leadership.not_ready.successor(&self.leadership_view(world, now_us)),
-                false => None,
-            };
+        let replacement = match self.leadership.not_ready.is_overdue(is_idle, limit_us, now_us)
+            && self.server.is_shut()
+        {
+            true => {
+                let works =
+                    (self.server.is_fed() || self.server.is_loading()) && self.server.trouble.is_empty();
+                let applied = works.then(|| self.applied_index(world));
+                self.leadership.not_ready.successor(&self.leadership_view(world, now_us), applied, limit_us)
+            }
+            false => None,
+        };
         // A stalled disk is no reason to hand over while no majority can write: no other node could do better.
         let Stalls { disk, main } = self.leadership.watchdog.stalls();
         let should_go = replacement.is_some()

@@ -65,6 +65,7 @@ fn best(view: &View, must_go: bool) -> Option<&Peer> {
             peer.fitness,
             peer.rank(),
             peer.progress.matched,
+            peer.applied,
             peer.progress.heard_us,
         )
     })

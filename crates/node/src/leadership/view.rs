@@ -12,6 +12,7 @@ pub(super) struct View {
     pub now_us: u64,
     /// The end of this node's log.
     pub last: Index,
+    pub commit: Index,
     pub role: NodeRole,
     pub server: Option<Server>,
     /// Why this node would refuse or delay clients.
@@ -38,6 +39,8 @@ pub(super) struct Peer {
     pub role: NodeRole,
     pub server: Option<Server>,
     pub is_reachable: bool,
+    /// The last entry that its server has executed, if it has reported that.
+    pub applied: Option<Index>,
     /// Its log is recent.
     pub is_current: bool,
     pub fitness: Fitness,

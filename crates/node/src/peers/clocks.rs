@@ -143,7 +143,11 @@ impl Clocks {
         let ClockReading { now_us, time_ms } = view.reading;
         match frame {
             ClockFrame::Ask { asked_us } => {
-                return Some(ClockFrame::Time { asked_us, time_ms, is_trusted: self.known[&view.id].is_trusted });
+                return Some(ClockFrame::Time {
+                    asked_us,
+                    time_ms,
+                    is_trusted: self.known[&view.id].is_trusted,
+                });
             }
             ClockFrame::Time { asked_us, time_ms, is_trusted } => {
                 let round_trip_us = now_us.checked_sub(asked_us).filter(|it| *it <= MAX_ROUND_TRIP_US)?;
@@ -164,7 +168,8 @@ impl Clocks {
             self.ahead_ms(id, other).is_some_and(|it| it.unsigned_abs() < CLOCK_TOLERANCE_MS - margin_ms)
         };
         let voters = || members.iter().filter(|(_, member)| member.voting).map(|(id, _)| *id);
-        let has_majority = |id: &NodeId| 2 * voters().filter(|voter| agree(*id, *voter)).count() > voters().count();
+        let has_majority =
+            |id: &NodeId| 2 * voters().filter(|voter| agree(*id, *voter)).count() > voters().count();
         let is_trusted = |id: &NodeId| {
             self.known[id].is_trusted && view.reading.now_us <= self.known[id].read_us + TRUST_US
         };

@@ -2,12 +2,12 @@
 //!
 //! A node sends its metadata when a link comes up, and whenever it changes. Peers of protocol version 1 get none.
 //!
-//! `applied` changes all the time, so it does not count as a change. Only a learner reports it, to the leader, which
-//! needs it to promote the learner.
+//! `applied` changes all the time, so it does not count as a change. A follower reports it only to the leader, which
+//! needs it to promote a learner, to brake writers, and to choose a successor.
 //!
 //! Frames can be lost, so these nodes repeat their metadata once a second:
 //!
-//! * a learner, to the leader;
+//! * a follower, to the leader;
 //! * a node with a [`NodeRole`], because a peer ignores metadata until its log names the sender;
 //! * a node whose [`Preflight`] check has ever found something, or that has had trouble, because a peer that misses the
 //!   end of that would avoid the node for ever;
@@ -30,7 +30,7 @@ use redisraft_model::status::timings::Timings;
 use redisraft_model::status::unanswered::Unanswered;
 use std::sync::Arc;
 
-/// The shortest and the longest time between two progress reports of a learner.
+/// The shortest and the longest time between two progress reports.
 const PROGRESS_US: u64 = 50_000;
 const REPEAT_US: u64 = 1_000_000;
 
@@ -122,7 +122,7 @@ impl Broadcast {
     }
 }
 
-/// A learner's reports of its progress.
+/// A follower's reports of its progress.
 #[derive(Default)]
 pub(super) struct ProgressReports {
     sent: Option<(NodeId, Index)>,
@@ -131,7 +131,7 @@ pub(super) struct ProgressReports {
 }
 
 impl ProgressReports {
-    /// Returns the leader if it must be sent the metadata now. `progress` is a learner's leader and the entry that its
+    /// Returns the leader if it must be sent the metadata now. `progress` is a follower's leader and the entry that its
     /// server has executed, and `None` on any other node.
     pub fn poll(&mut self, progress: Option<(NodeId, Index)>, now_us: u64) -> Option<NodeId> {
         let due_us = self.sent_us + if progress == self.sent { REPEAT_US } else { PROGRESS_US };

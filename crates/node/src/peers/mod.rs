@@ -13,7 +13,9 @@ mod reach;
 mod records;
 mod warnings;
 
-use crate::frames::{ClockFrame, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame};
+use crate::frames::{
+    ClockFrame, EntryFrame, ForkFrame, Frame, MembershipFrame, NodeMetadata, Presence, PresenceFrame,
+};
 use crate::limits::MEMORY_SEGMENT_MAX_BYTES;
 use crate::timeline::taps::DEMAND_US;
 use crate::{Node, World, forks};
@@ -315,8 +317,8 @@ impl Node {
         if self.peers.broadcast.is_due(&self.metadata_view(world), now_us) {
             self.broadcast_metadata(world);
         }
-        let is_learner = self.members().0.get(&self.id).is_some_and(|member| !member.voting);
-        let leader = self.raft.leader().filter(|leader| is_learner && *leader != self.id);
+        let is_member = self.members().0.contains_key(&self.id);
+        let leader = self.raft.leader().filter(|leader| is_member && *leader != self.id);
         let progress = leader.map(|leader| (leader, self.applied_index(world)));
         if let Some(leader) = self.peers.progress_reports.poll(progress, now_us) {
             self.send_metadata(world, leader);

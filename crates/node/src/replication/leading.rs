@@ -2,6 +2,7 @@
 
 use super::LocalServer;
 use super::batches::{ExecutedBatches, Held, Need};
+use super::brake::Successor;
 use super::capture::{Capture, CaptureError, Effects, Mark, Piece, Published};
 use super::deposed::Deposed;
 use super::role::{DatasetPosition, Following, Leading, ServerRole};
@@ -9,8 +10,9 @@ use super::rollback::answering::{self, Effect};
 use crate::frames::Frame;
 use crate::{Fatal, Node, World};
 use redisraft_consensus::limits::MAX_ENTRY_BYTES;
-use redisraft_consensus::{Index, Input, Position, Role};
+use redisraft_consensus::{Index, Input, NodeId, Position, Role};
 use redisraft_model::bridge::{Epoch, FINAL_SEQUENCE, SelfTest, ToMain};
+use redisraft_model::status::health::Problem;
 use redisraft_model::time::stopwatch::Stopwatch;
 use redisraft_storage::log::{Entry, Kind};
 
@@ -200,7 +202,9 @@ impl Node {
         // This turn has read the clock after the stream's bytes had arrived, so no early expiry gets into the log.
         if self.server.epoch().is_some() {
             if self.peers.clocks.has_jumped() {
-                log::warn!("the clock has jumped: this node stops serving, and undoes what it has not logged yet");
+                log::warn!(
+                    "the clock has jumped: this node stops serving, and undoes what it has not logged yet"
+                );
                 self.leadership_lost(world);
             } else if self.peers.clocks.is_in_doubt() {
                 return Ok(()); // the answers of the peers trigger another turn
@@ -219,7 +223,7 @@ impl Node {
         // A sealed stream is always read: it no longer grows, and the hand-over needs all of it.
         let is_behind = matches!(&self.server.role, ServerRole::Leading(leading) if leading.sealed.is_none())
             && self.leadership.watchdog.unwritten_bytes() > world.max_unwritten_bytes();
-        world.bridge().set_behind(is_behind);
+        world.bridge().set_behind(is_behind || self.server.brake.is_engaged());
         if is_behind && !self.server.outage.refuses_writes() {
             return Ok(()); // the next durable write triggers another turn
         }
@@ -462,13 +466,30 @@ impl Node {
                 self.server.give_up_deposed(world);
             }
         }
+        let limit = self.brake_limit(world.now_us());
         let Some(leading) = self.server.role.leading() else { return };
-        if let Some(sequence) = leading.batches.release(commit, confirmed) {
+        if let Some(sequence) = leading.batches.release(limit, confirmed) {
             world.bridge().release(sequence);
         }
         if let Some(sequence) = leading.barriers.release(commit, confirmed) {
             world.bridge().confirm(sequence);
         }
+    }
+
+    /// The last committed entry whose replies the brake lets go. A hand-over waits for all replies, so it holds none then.
+    fn brake_limit(&mut self, now_us: u64) -> Index {
+        let may_hold = self.server.epoch().is_some() && !self.leadership.handover.holds_clients();
+        let successor = |id: &NodeId| {
+            let (metadata, health) = (self.peers.metadata_of(*id)?, self.recent_health(*id, now_us)?);
+            let could_lead = matches!(health.problem, None | Some(Problem::Executing))
+                && !(metadata.node_role.is_witness
+                    || self.has_failed(*id)
+                    || self.peers.clocks.is_wrong(*id));
+            could_lead.then_some(Successor { applied: metadata.applied, lag_ms: health.lag_ms? })
+        };
+        let successors = self.raft.membership().voters.iter().filter(|_| may_hold).filter_map(successor);
+        let best = successors.reduce(Successor::best);
+        self.server.brake.limit(best, self.raft.commit(), now_us)
     }
 
     /// Rolls back, because executed effects cannot be logged.

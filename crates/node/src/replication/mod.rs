@@ -20,6 +20,7 @@
 //! `frontend/roles.rs` has the main thread's side.
 
 mod batches;
+mod brake;
 pub mod capture;
 pub mod causes;
 mod commit_notices;
@@ -47,6 +48,7 @@ mod witness;
 use crate::frames::{FailureFrame, Frame, RollbackFrame, kinds};
 use crate::{Fatal, Node, World};
 pub(crate) use batches::Held;
+use brake::Brake;
 use bytes::Bytes;
 use commit_notices::CommitNotices;
 use delivery::Delivery;
@@ -91,6 +93,7 @@ pub(super) struct LocalServer {
     delivery: Delivery,
     pub commit_notices: CommitNotices,
     pub outage: Outage,
+    brake: Brake,
     last_dataset: LastDataset,
 }
 
@@ -121,6 +124,7 @@ impl LocalServer {
             delivery: Delivery::new(last),
             commit_notices: CommitNotices::default(),
             outage: Outage::default(),
+            brake: Brake::default(),
             last_dataset: LastDataset::new(is_witness),
         }
     }

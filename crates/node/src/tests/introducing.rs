@@ -89,14 +89,14 @@ fn a_learner_reports_its_applied_index_to_its_leader() {
 }
 
 #[test]
-fn a_voter_does_not_report_its_applied_index() {
+fn a_voter_reports_its_applied_index_too() {
     let mut voter = Driven::start(&[1, 2, 3]);
     voter.connect_feed();
     voter.append(2, 1, (1, 1), &[effects(2, 1, "SET k v")], 2);
     voter.world.bridge.set_applied(2);
-    voter.world.now_us += 10_000_000;
+    voter.world.now_us += 100_000;
     voter.turn();
-    assert_eq!(reported_to(&mut voter, 2), []);
+    assert_eq!(reported_to(&mut voter, 2).pop().map(|metadata| metadata.applied), Some(2));
 }
 
 #[test]

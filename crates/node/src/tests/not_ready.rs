@@ -1,7 +1,9 @@
 //! Tests of a leader whose server does not become ready.
 
+use super::changing::notice;
 use super::standing_still::pass_until_told;
 use super::{Driven, stream};
+use crate::frames::{MembershipFrame, NodeMetadata};
 use redisraft_consensus::{Body, NodeId, Role};
 use redisraft_model::bridge::{Answer, ToMain};
 
@@ -47,6 +49,22 @@ fn it_offers_leadership_each_time_later_and_not_to_the_same_node() {
     let (third, _) = kept_for(&mut leader);
     assert!(third >= 16, "{third}");
     assert_eq!(leader.told(), [], "there was nothing to seal");
+}
+
+#[test]
+fn it_hands_over_only_to_a_server_that_is_further_ahead() {
+    let mut leader = idle_leader();
+    let report = |leader: &mut Driven, peer, applied| {
+        notice(
+            leader,
+            peer,
+            &MembershipFrame::NodeMetadata(NodeMetadata { applied, ..NodeMetadata::default() }),
+        )
+    };
+    [2, 3].into_iter().for_each(|peer| report(&mut leader, peer, 0));
+    assert_eq!(pass_until_told(&mut leader, 20), None);
+    report(&mut leader, 3, 2);
+    assert_eq!(kept_for(&mut leader), (1, 3));
 }
 
 #[test]

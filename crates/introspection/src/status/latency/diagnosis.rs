@@ -8,6 +8,7 @@ use crate::status::failure_tolerance::{Contribution, majority};
 use crate::status::{AssessedMember, Overview};
 use redisraft_consensus::NodeId;
 use redisraft_model::status::MemberStatus;
+use redisraft_model::status::health::BRAKE_LAG_MS;
 use redisraft_model::status::timings::{Pause, Timing, Timings, Work};
 use std::collections::BTreeSet;
 
@@ -34,11 +35,14 @@ pub enum Cause {
     MainThread,
     Cpu,
     Unknown,
+    /// The leader holds writers back for a follower's server.
+    Follower,
 }
 
 impl Cause {
     /// The names of the causes, in the order of the variants. The metric numbers them from 1.
-    pub const WORDS: [&'static str; 7] = ["disk", "link", "command", "fork", "main-thread", "cpu", "unknown"];
+    pub const WORDS: [&'static str; 8] =
+        ["disk", "link", "command", "fork", "main-thread", "cpu", "unknown", "follower"];
 
     pub fn word(self) -> &'static str {
         Cause::WORDS[self as usize]
@@ -162,9 +166,27 @@ impl<'s> Diagnosis<'_, 's> {
             parts.retain(|part| part.cause == Cause::Cpu && part.time_us >= self.threshold_us);
             parts.splice(..0, lossy);
         }
+        if parts.iter().all(|part| matches!(part.cause, Cause::Unknown | Cause::Cpu)) {
+            parts.splice(..0, self.lagging_successor());
+            let has_cause = parts.len() > 1;
+            parts.retain(|part| !has_cause || part.cause != Cause::Unknown);
+        }
         let ends =
             parts.iter().filter(|part| part.cause == Cause::Link).flat_map(|part| [self.leader, part.member]);
         Some(Finding { impact: Impact::Now, sentence: sentences::slow_commits(&parts, ends), parts })
+    }
+
+    /// The successor with the shortest lag, if even that lag keeps the leader's brake engaged. Under the brake a lag
+    /// swings around the one that engages it.
+    fn lagging_successor(&self) -> Option<Part<'s>> {
+        let part = |assessed: &AssessedMember<'s>| {
+            let member = assessed.member;
+            let is_successor = member.voting && !member.node_role.is_witness && member.id != self.leader.id;
+            let time_us = assessed.health().filter(|_| is_successor)?.lag_ms?.saturating_mul(1000);
+            Some(Part { member, cause: Cause::Follower, time_us })
+        };
+        let best = self.overview.members.iter().filter_map(part).min_by_key(|part| part.time_us);
+        best.filter(|part| part.time_us >= 1000 * BRAKE_LAG_MS / 2)
     }
 
     fn throttled(&self) -> Option<Finding<'s>> {

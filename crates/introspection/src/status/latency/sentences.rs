@@ -74,6 +74,9 @@ fn describe(part: &Part) -> String {
     match part.cause {
         Cause::Disk => format!("the disk of {addr} ({time} per sync)"),
         Cause::Link => format!("the leader's link to {addr} ({time} per round trip)"),
+        Cause::Follower => {
+            format!("the server of {addr}, which executes them more slowly than the leader ({time} behind)")
+        }
         Cause::Fork => format!("a fork at {addr} ({time})"),
         Cause::Cpu if is_throttled(part) => format!("the CPU limit of {addr} ({time} per stop)"),
         Cause::Cpu => format!("the overloaded CPU of {addr} ({time} per wake-up)"),
@@ -99,6 +102,7 @@ fn advice(part: &Part) -> &'static str {
         Cause::MainThread => "Check SLOWLOG GET and INFO commandstats there",
         Cause::Cpu if is_throttled(part) => "Raise the CPU limit of its container or control group",
         Cause::Cpu => "Run top there, and check the CPU limit of the container",
+        Cause::Follower => "Give the followers as much CPU as the leader",
         Cause::Unknown => "Check the CPU load of the voters, and look for very large writes",
     }
 }
