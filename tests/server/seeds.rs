@@ -1,6 +1,7 @@
 //! Clusters that form themselves from `raft.seeds`, and `RAFT.HEALTH` on the way there.
 
 use crate::membership::remove_amid_elections;
+use crate::unanswered::{ask, wait_reply};
 use cluster::machine::{Machine, in_private_network, name_machines};
 use cluster::{
     Connection, PATIENCE, Server, Setup, holds_within, millis, module_library, number_of, seconds, serial,
@@ -471,4 +472,39 @@ fn two_pods_and_a_witness_survive_the_loss_of_the_first() {
         servers[0].kill();
         says(1, "GET key", "value");
     });
+}
+
+#[test]
+fn founder_takes_no_write_until_a_second_seed_votes() {
+    let _serial = serial(seconds(120));
+    let setups = seeded(local(3), 3, 0);
+    let mut founder = Server::start(setups[0].clone());
+    assert!(ask(&founder, "RAFT.CLUSTER INIT").starts_with("OK"));
+    for restarts in [false, true] {
+        if restarts {
+            founder.kill();
+            founder.restart();
+        }
+        wait_reply(&founder, "SET order paid", &["NOREPLICAS"]);
+        wait_reply(&founder, "RAFT.STATUS", &["UNHEALTHY", "until a second node", "CONFIG SET raft.seeds"]);
+        assert_eq!(ask(&founder, "EXISTS order"), "0");
+    }
+    let second = Server::start(setups[1].clone());
+    wait_reply(&founder, "SET order paid", &["OK"]);
+    wait_reply(&founder, "RAFT.HEALTH CLUSTER", &["healthy"]);
+    // A cluster that its administrator shrinks to one node serves, also after a restart.
+    remove_amid_elections(vec![founder.port()], &second.field("raft_node_id"));
+    founder.kill();
+    founder.restart();
+    wait_reply(&founder, "SET order sent", &["OK"]);
+}
+
+#[test]
+fn founder_that_becomes_its_only_seed_takes_writes() {
+    let _serial = serial(seconds(120));
+    let founder = Server::start(seeded(local(3), 3, 0).remove(0));
+    assert!(ask(&founder, "RAFT.CLUSTER INIT").starts_with("OK"));
+    wait_reply(&founder, "SET order paid", &["NOREPLICAS"]);
+    assert_eq!(ask(&founder, &format!("CONFIG SET raft.seeds {}", founder.address())), "OK");
+    wait_reply(&founder, "SET order paid", &["OK"]);
 }

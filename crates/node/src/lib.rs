@@ -415,6 +415,7 @@ impl Node {
         // A leader starts to remove itself only when no other change waits, so the queue moves first.
         self.pump_changes(world)?;
         self.pump_leaving(world);
+        self.pump_founding(world);
         // Changes of users come after those of members, with which they share the one place in the log.
         self.pump_sharing(world)?;
         self.pump_reach(world);

@@ -249,6 +249,7 @@ impl Node {
             leader_addr: self.address_of_leader(),
             members: self.member_statuses(world),
             former_voters: self.former_voters(),
+            awaits_second_voter: self.membership.awaits_second_voter,
             log: self.log_status(world),
             snapshot: self.snapshots.status(world.now_us()),
             backup: self.backups.status(world.wall_clock_ms()),

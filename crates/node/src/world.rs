@@ -46,6 +46,9 @@ pub trait World {
     /// Tells the next process on this log what server this one runs in, and the position and length of its parting dump.
     fn record_server(&mut self, _dump: Option<(Position, u64)>) {}
 
+    /// Tells the next process on this log that the node no longer waits for a second voter.
+    fn end_founding(&mut self) {}
+
     /// The protocol version spoken with `peer`: the lower of the two nodes' versions.
     fn peer_version(&self, _peer: NodeId) -> u32 {
         PROTOCOL_VERSION

@@ -253,6 +253,9 @@ fn print_next_steps(layout: &Layout, node: &Node, mut connection: Connection) ->
     if node.cluster.seeds.len() < 3 {
         note("\nA cluster of fewer than three nodes stops when one of them fails.");
     }
+    if members.len() == 1 && !missing.is_empty() {
+        note("\nThe cluster takes writes once a second node has joined.");
+    }
     let machines = if missing.is_empty() { "any further node".into() } else { address::listed(&missing) };
     note(&format!(
         "\nRun this on {machines}. Keep it secret: whoever has this token can do anything in the cluster.\n"

@@ -147,7 +147,7 @@ fn execute(
         Turn::Executes(shows) => shows,
         Turn::IsRefused => {
             return once::answer_retry(ctx, state, command)
-                .unwrap_or_else(|| ctx.reply_error(redirect::NO_MAJORITY_WRITES));
+                .unwrap_or_else(|| ctx.reply_error(redirect::refusal_of_writes(&state.bridge.status())));
         }
         Turn::Elsewhere => return elsewhere(ctx, state, command, known, attempt),
     };

@@ -11,8 +11,17 @@ use redisraft_model::replies::errors::{LOADING, NO_LEADER, moved};
 use redisraft_model::status::Status;
 
 /// The server says it in the same way when it cannot write a dump.
-pub const NO_MAJORITY_WRITES: &str = "MISCONF No majority of the nodes can write to its disk, so this was not executed. Make room on \
+const NO_MAJORITY_WRITES: &str = "MISCONF No majority of the nodes can write to its disk, so this was not executed. Make room on \
                                   the disks, or see raft_stalled in INFO raft of each node. Reads go on.";
+
+/// The server uses this code when it has fewer replicas than `min-replicas-to-write`.
+const FOUNDER_IS_ALONE: &str = "NOREPLICAS No other node of raft.seeds has joined this new cluster yet, so this was not executed. \
+                                RAFT.STATUS says what to do. Reads go on.";
+
+/// The error for a write while the gate admits only reads.
+pub fn refusal_of_writes(status: &Status) -> &'static str {
+    if status.awaits_second_voter { FOUNDER_IS_ALONE } else { NO_MAJORITY_WRITES }
+}
 
 /// Redirects the client to this node, which leads, so that it sends the command again.
 pub fn redirect_to_self(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {

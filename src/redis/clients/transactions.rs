@@ -154,7 +154,7 @@ pub fn deny_transaction(ctx: &Ctx, state: &'static Serving) -> Done {
     }
     let status = state.bridge.status();
     if state.gate.admits() == Admits::Reads && routing::redirection(&status).is_none() {
-        return ctx.reply_error(redirect::NO_MAJORITY_WRITES);
+        return ctx.reply_error(redirect::refusal_of_writes(&status));
     }
     ctx.reply_error(&redirect::unexecuted(state, ctx.client_id(), 0))
 }

@@ -70,7 +70,6 @@ impl Gate {
             self.note_change(socket);
         }
         self.failed_clients += clients.len() as u64;
-        self.refuses_writes = false;
         let epoch = std::mem::take(&mut self.epoch);
         self.deposed = Some(epoch);
         if !has_suspended {

@@ -83,7 +83,7 @@ pub enum Admits {
     Nothing,
     /// It hands its leadership over. Clients are paused.
     NothingNow,
-    /// No majority can write.
+    /// No majority can write, or a founder is still alone.
     Reads,
     All,
 }
@@ -202,7 +202,8 @@ pub struct Gate {
     deposed: Option<Epoch>,
     /// Executed commands are still answered, but no new ones are executed.
     sealed: bool,
-    refuses_writes: bool,
+    /// The leadership that takes no writes, which may have ended or be yet to begin.
+    refuses_writes_in: Option<Epoch>,
     phase: Phase,
     /// A turn must follow even if no event comes.
     needs_turn: bool,
@@ -241,7 +242,7 @@ impl Gate {
             epoch: 0,
             deposed: None,
             sealed: false,
-            refuses_writes: false,
+            refuses_writes_in: None,
             phase: Phase::Executing,
             needs_turn: false,
             offset: 0,
@@ -306,7 +307,7 @@ impl Gate {
     }
 
     pub fn admits(&self) -> Admits {
-        match (self.leads(), self.sealed, self.refuses_writes) {
+        match (self.leads(), self.sealed, self.refuses_writes_in == Some(self.epoch)) {
             (false, ..) => Admits::Nothing,
             (_, true, _) => Admits::NothingNow,
             (.., true) => Admits::Reads,
@@ -316,8 +317,8 @@ impl Gate {
 
     /// During an outage writes are refused before execution, because they would be held indefinitely.
     pub fn set_outage(&mut self, epoch: Epoch, refuses_writes: bool) {
-        if self.epoch == epoch {
-            self.refuses_writes = refuses_writes;
+        if epoch >= self.epoch {
+            self.refuses_writes_in = refuses_writes.then_some(epoch);
         }
     }
 

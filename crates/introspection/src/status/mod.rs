@@ -243,6 +243,9 @@ impl<'s> Overview<'s> {
                     .into(),
             );
         }
+        if self.status.awaits_second_voter {
+            problems.push("writes are refused until a second node of raft.seeds has joined and votes".into());
+        }
         if has_leader && !self.status.former_voters.is_empty() {
             problems.push("a change of the membership is not committed yet".into());
         }

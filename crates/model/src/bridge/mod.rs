@@ -324,7 +324,7 @@ pub enum ToMain {
     Demote {
         epoch: Epoch,
     },
-    /// An outage has begun or ended.
+    /// The leadership `epoch` begins or ceases to refuse writes. This may precede its `Promote`.
     Outage {
         epoch: Epoch,
         refuses_writes: bool,

@@ -209,6 +209,11 @@ impl Settings {
         })
     }
 
+    /// Whether `raft.seeds` says that the cluster is to have more than one node.
+    pub fn has_several_seeds(&self) -> bool {
+        address::list(&self.seeds).len() > 1
+    }
+
     /// Refuses what only a member can do.
     fn validate_gateway(&self) -> Result<(), SettingsError> {
         let other = match () {

@@ -351,6 +351,8 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
     /// The voters of the earlier memberships that can return, because the later ones are not committed.
     pub former_voters: Vec<Vec<NodeId>>,
+    /// This node has created the cluster, and refuses writes until another of its seeds votes.
+    pub awaits_second_voter: bool,
     pub log: LogStatus,
     pub snapshot: SnapshotStatus,
     pub backup: backups::BackupStatus,

@@ -16,6 +16,8 @@
 //!   `node/clones/` distinguishes such a node from a clone. The leader logs the move unless another member has one of
 //!   the addresses. If all have moved, an operator must introduce them to each other; `node/clones/mod.rs` has the
 //!   argument.
+//! * **A founder with several seeds** refuses the writes of clients until a second node votes, because its own disk
+//!   would have the only copy. It logs all that the others need in order to join, such as members, users and marks.
 //! * **A node that has lost its log** joins under a new id, which replaces the old one (`replacement.rs`).
 
 mod address_book;
@@ -54,6 +56,8 @@ pub(super) struct ClusterMembership {
     pub own_addresses: Addresses,
     pub history: History,
     pub needs: Needs,
+    /// This node has created the cluster, and none of its other seeds has got a vote yet.
+    pub awaits_second_voter: bool,
     address_book: AddressBook,
     /// When silent peers are next sent `own_addresses`.
     announce_at_us: u64,
@@ -82,6 +86,7 @@ impl ClusterMembership {
             own_addresses,
             history: History::new(history),
             needs: Needs::default(),
+            awaits_second_voter: false,
             address_book: AddressBook::default(),
             announce_at_us: 0,
             removed: RemovedNodes::default(),
@@ -219,6 +224,29 @@ impl Node {
                 Effect::Send(to, notice) => world.send(to, Frame::Membership(notice)),
                 Effect::Dial => self.dial(world),
             }
+        }
+    }
+}
+
+/// The first moments of a cluster.
+impl Node {
+    /// Makes this founder refuse writes until a second node votes. Call it before the first turn.
+    pub fn await_second_voter(&mut self) {
+        self.membership.awaits_second_voter = true;
+    }
+
+    pub(crate) fn pump_founding<W: World>(&mut self, world: &mut W) {
+        if !self.membership.awaits_second_voter {
+            return;
+        }
+        let (_, committed) = &self.membership.history.current(self.committed)[0];
+        if committed.0.values().filter(|member| member.voting).count() > 1
+            || !self.settings.has_several_seeds()
+        {
+            self.membership.awaits_second_voter = false;
+            world.end_founding();
+            self.tell_whether_writable(world);
+            self.reports.hurry();
         }
     }
 }

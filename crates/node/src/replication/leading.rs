@@ -101,6 +101,9 @@ impl Node {
         self.server.epochs += 1;
         world.bridge().start_epoch(self.server.epochs);
         world.bridge().receipts.begin_leading(self.raft.term());
+        if self.membership.awaits_second_voter {
+            self.tell_whether_writable(world);
+        }
         world.bridge().tell_main(ToMain::Promote { epoch: self.server.epochs });
         self.server.role = ServerRole::Promoting { epoch: self.server.epochs, lost: false };
     }

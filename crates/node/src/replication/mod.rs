@@ -205,9 +205,14 @@ impl Node {
             limit_ms: self.settings.disk_stall_limit_ms,
         };
         if outage.look(view) {
-            let (epoch, refuses_writes) = (leading.epoch, outage.refuses_writes());
-            world.bridge().tell_main(ToMain::Outage { epoch, refuses_writes });
+            self.tell_whether_writable(world);
         }
+    }
+
+    /// Tells the main thread whether its latest leadership, which may be yet to begin, takes writes.
+    pub(super) fn tell_whether_writable<W: World>(&self, world: &W) {
+        let refuses_writes = self.server.outage.refuses_writes() || self.membership.awaits_second_voter;
+        world.bridge().tell_main(ToMain::Outage { epoch: self.server.epochs, refuses_writes });
     }
 
     /// Stops a witness that was the last voter with a dataset (V5).

@@ -7,6 +7,7 @@
 mod aside;
 mod busy_poll;
 mod first_contact;
+mod founder_mark;
 mod invitation;
 mod keyring;
 mod leftovers;

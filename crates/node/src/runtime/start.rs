@@ -6,7 +6,7 @@ use super::leftovers::half_written_dumps;
 use super::retire::put_away;
 use super::snapshots::{OnDisk, Worker};
 use super::world::random_hex;
-use super::{Runtime, server_record, snapshots, takeover};
+use super::{Runtime, founder_mark, server_record, snapshots, takeover};
 use crate::frames::entry_meta;
 use crate::limits::{EXACT_ENTRIES, MEMORY_SEGMENT_MAX_BYTES};
 use crate::membership::random_id;
@@ -208,6 +208,9 @@ impl Runtime {
         self.durable = 0;
         let mut node = Node::new(start, &mut self.world);
         node.resume_rotation(secrets);
+        if founder_mark::exists(self.setup.disk.as_ref(), &self.setup.log_directory) {
+            node.await_second_voter();
+        }
         node.resume_loads(&self.world, past_loads);
         let dump = PathBuf::from(dump_name(node.cluster_id(), node.id()));
         let is_dump_taken = self.resume_versions(&mut node, &dump)?;
@@ -280,7 +283,15 @@ impl Runtime {
             entries.push(Entry::new(2, 1, Kind::Membership, [members.encode(), restored].concat().into()));
         }
         let log = self.create_log(identity, Some(HardState { term: 1, vote: None }), entries);
-        self.founded(request_id, log, None)
+        self.founded(request_id, self.marked(log), None)
+    }
+
+    /// Marks the new log of a founder that has other seeds. A takeover leaves no mark, because its clients must go on.
+    fn marked(&self, log: Result<Log, String>) -> Result<Log, String> {
+        if log.is_ok() && self.setup.settings.has_several_seeds() {
+            founder_mark::write(self.setup.disk.as_ref(), &self.setup.log_directory)?;
+        }
+        log
     }
 
     /// The users and settings with which a new cluster begins: those of the backup that the server has loaded.
@@ -312,7 +323,7 @@ impl Runtime {
             return Ok(());
         };
         let log = self.create_log_after(identity, &members, file, &self.restored_config());
-        self.founded(request_id, log, Some(position))
+        self.founded(request_id, self.marked(log), Some(position))
     }
 
     /// Creates a cluster whose first snapshot the server has yet to load.
@@ -324,7 +335,7 @@ impl Runtime {
     ) -> Result<(), Fatal> {
         let (identity, members) = self.new_cluster(cluster_id);
         let log = self.create_log_after(identity, &members, restored.dump, &restored.config);
-        self.founded(request_id, log, None)
+        self.founded(request_id, self.marked(log), None)
     }
 
     /// Creates a log whose first snapshot has the dump `file`, and the users and settings of `config`.

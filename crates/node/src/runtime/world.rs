@@ -1,7 +1,7 @@
 //! The real world: mio sockets, the log on disk, the monotonic clock.
 
 use super::snapshots::Worker;
-use super::{server_record, start};
+use super::{founder_mark, server_record, start};
 use crate::frames::Encoded;
 use crate::limits::{ENTRY_TARGET_BYTES, EXACT_ENTRIES};
 use crate::report::{LogReport, PeerReport};
@@ -172,6 +172,10 @@ impl World for RealWorld {
         if let Some(server) = self.server_release {
             server_record::write(self.disk.as_ref(), &self.log_directory, server, dump);
         }
+    }
+
+    fn end_founding(&mut self) {
+        founder_mark::remove(self.disk.as_ref(), &self.log_directory);
     }
 
     fn peer_version(&self, peer: NodeId) -> u32 {

@@ -34,18 +34,32 @@ impl Advice<'_> {
             Some(Outage::Electing) => Some(self.during_election()),
         };
         let for_members = overview.members.iter().flat_map(|assessed| self.for_member(assessed));
-        for_members
-            .chain(self.for_losses())
-            .chain(self.for_leader_without_tls())
-            .chain(self.for_trusted_gateways())
-            .chain(last)
-            .collect()
+        let for_cluster = self.for_losses().chain(self.for_leader_without_tls()).chain(self.for_founder());
+        for_members.chain(for_cluster).chain(self.for_trusted_gateways()).chain(last).collect()
     }
 
     fn for_trusted_gateways(&self) -> Option<Step> {
         let text = "Gateways get the cluster's secret and the hashes of passwords, as those of release 0.6.0 need. When all \
                     members and gateways are upgraded, end that trust. A gateway of 0.6.0 is refused from then on:";
         self.overview.status.trusts_gateways.then(|| step(text, [self.own_cli("RAFT.ROTATE_SECRET")]))
+    }
+
+    fn for_founder(&self) -> Vec<Step> {
+        if !self.overview.status.awaits_second_voter {
+            return Vec::new();
+        }
+        let own = self.overview.own_address();
+        let others = address::list(&self.settings.seeds).into_iter().filter(|seed| seed != own);
+        vec![
+            step(
+                "Start the other seeds, or run redis-raft join there. A seed that runs says what it waits for:",
+                others.map(|seed| self.cli(&seed, "RAFT.HEALTH")),
+            ),
+            step(
+                "Only if this node is to take writes alone, which ONE LOST DISK DESTROYS, make it its only seed:",
+                [self.own_cli(&format!("CONFIG SET raft.seeds {own}"))],
+            ),
+        ]
     }
 
     fn for_losses(&self) -> impl Iterator<Item = Step> {
