@@ -41,6 +41,11 @@ impl Meter {
         self.buckets[bucket].fetch_add(1, Relaxed);
     }
 
+    /// The sum of all durations.
+    pub fn total_us(&self) -> u64 {
+        self.total_us.load(Relaxed)
+    }
+
     /// For each bucket, the number of events that took at most its bound. The last number counts all events.
     pub fn cumulative_counts(&self) -> [u64; BOUNDS_US.len() + 1] {
         let mut sum = 0;

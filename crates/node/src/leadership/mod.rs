@@ -57,6 +57,7 @@ use not_ready::NotReady;
 use placement::Placement;
 use progress::Progress;
 use redisraft_consensus::{Index, Input, NodeId, PeerProgress, Role};
+use redisraft_gateway::probe;
 use redisraft_model::bridge::{Answer, RequestId, ToMain};
 use redisraft_model::server::version::Server;
 use redisraft_model::status::preflight::Ineligibility;
@@ -302,6 +303,8 @@ impl Node {
                 || is_log_held
                 || self.raft.membership().voters.iter().any(|id| self.raft.is_pausing(now_us, *id)),
             is_unreached: self.is_unreached(now_us),
+            worked_us: bridge.meters.turn.total_us(),
+            probe_us: probe::TIMEOUTS * self.settings.connection_timeout_ms * 1000,
             limit_us: self.settings.server_timeout_us(),
         });
         if self.leadership.progress.look(view) {

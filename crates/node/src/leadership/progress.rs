@@ -10,10 +10,18 @@
 //!
 //! A leader is *unreached* if most of its possible successors cannot forward commands to it. The leader then hands over
 //! to one of them, but never to a former leader to which it could not forward commands itself.
+//!
+//! A leader is *crowded* if its main thread has hardly slept, as in a storm of TLS handshakes. New connections then wait
+//! in its queue, which the followers cannot tell from a firewall. The crowd would follow the leadership, so such a
+//! leader does not count as unreached until the followers have had the time to try again.
 
 use super::backoff::Backoff;
 use redisraft_model::status::unanswered::{UNANSWERED_US, Unanswered};
 use redisraft_model::time::stopwatch::Stopwatch;
+
+/// A main thread is crowded if it works for this share of a period.
+const CROWDED_PERCENT: u64 = 75;
+const CROWD_PERIOD_US: u64 = 1_000_000;
 
 /// What a leading node passes in at each turn.
 pub(super) struct View {
@@ -29,6 +37,10 @@ pub(super) struct View {
     pub is_exempt: bool,
     /// Most possible successors report that they cannot forward commands.
     pub is_unreached: bool,
+    /// For how long the main thread has worked since the process began.
+    pub worked_us: u64,
+    /// The longest time that a follower needs to find out that it reaches the leader again.
+    pub probe_us: u64,
     /// The time after which a leader that is blocked or unreached hands over.
     pub limit_us: u64,
 }
@@ -44,6 +56,10 @@ pub(super) struct Progress {
     /// For how long clients have been paused. `waited` cannot tell, because reads restart it during a pause of writes.
     paused: Stopwatch,
     unreached: Stopwatch,
+    /// The start of the period in which the main thread's work is measured, and [`View::worked_us`] then.
+    period_us: Option<(u64, u64)>,
+    /// Until then a crowd explains why followers do not reach this leader.
+    crowded_until_us: u64,
     backoff: Backoff,
     unanswered: Option<Unanswered>,
     is_blocked: bool,
@@ -118,7 +134,19 @@ impl Progress {
         let (limit_us, is_exempt) =
             (self.backoff.stretch(view.limit_us, now_us), view.is_exempt || view.is_busy || is_paused);
         self.is_blocked = self.blocked.read_while(is_held && is_silent, now_us, is_exempt) >= limit_us;
-        let is_unreached = view.is_unreached && self.unanswered.is_none() && !is_paused;
+        let is_unreached =
+            !self.was_crowded(view) && view.is_unreached && self.unanswered.is_none() && !is_paused;
         self.is_unreached = self.unreached.read_while(is_unreached, now_us, is_exempt) >= limit_us;
+    }
+
+    fn was_crowded(&mut self, &View { now_us, worked_us, probe_us, .. }: &View) -> bool {
+        let (began_us, worked_before_us) = *self.period_us.get_or_insert((now_us, worked_us));
+        if now_us >= began_us + CROWD_PERIOD_US {
+            if 100 * (worked_us - worked_before_us) >= CROWDED_PERCENT * (now_us - began_us) {
+                self.crowded_until_us = now_us + probe_us;
+            }
+            self.period_us = Some((now_us, worked_us));
+        }
+        now_us < self.crowded_until_us
     }
 }

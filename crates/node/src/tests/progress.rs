@@ -21,6 +21,11 @@ impl Driven {
 
     /// Whether a hand-over begins within 10 s in which these peers cannot forward commands.
     fn hands_over_if_unreached_by(&mut self, peers: &[u64]) -> bool {
+        self.hands_over_at_load(peers, 0)
+    }
+
+    /// The same while the main thread works for this share of the time.
+    fn hands_over_at_load(&mut self, peers: &[u64], percent: u64) -> bool {
         let metadata =
             NodeMetadata { unanswered: Some(Unanswered::Forwarded("x".into())), ..NodeMetadata::default() };
         (0..20).any(|_| {
@@ -30,6 +35,7 @@ impl Driven {
                 let presence = Presence { addresses, ..Presence::default() };
                 self.deliver(*id, Frame::Presence(PresenceFrame::Presence(presence)));
             }
+            self.world.bridge.meters.turn.record(5000 * percent);
             self.pass(1);
             self.node.leadership.is_handing_over()
         })
@@ -120,6 +126,17 @@ fn leader_hands_over_only_if_most_followers_cannot_forward_to_it() {
     let mut paused = leader();
     paused.world.bridge.waiting.set_paused(true);
     assert!(!paused.hands_over_if_unreached_by(&[2, 3]));
+}
+
+#[test]
+fn unreached_leader_stays_while_a_crowd_keeps_its_main_thread_busy() {
+    assert!(leader().hands_over_at_load(&[2, 3], 50));
+    let mut crowded = leader();
+    assert!(!crowded.hands_over_at_load(&[2, 3], 95));
+    assert!(
+        (0..2).any(|_| crowded.hands_over_at_load(&[2, 3], 0)),
+        "the crowd has gone, and a firewall stays"
+    );
 }
 
 #[test]
