@@ -155,7 +155,10 @@ fn handle(ctx: &Ctx, state: &'static MainThread, message: ToMain) {
             forwarding::check_early_clients(state.serving);
             let changes_users = matches!(message, ToServer::Apply(_));
             state.admin.sharing.handle(ctx, state.admin, message);
-            changes_users.then(|| tickets::review(ctx, state.admin));
+            if changes_users {
+                state.serving.gateway_logins.logins.borrow_mut().is_shared = state.admin.sharing.is_on();
+                tickets::review(ctx, state.admin);
+            }
         }
         ToMain::Snapshot { epoch, attempt, file } => state.admin.saver.ask(epoch, attempt, file),
         ToMain::Digest { epoch, attempt } => state.digester.ask(epoch, attempt),

@@ -128,7 +128,7 @@ fn end(state: &Serving, user: &[u8]) {
     let mut clients = Vec::from_iter(state.logins.borrow().clients());
     clients.retain(|client| {
         state.user_of(*client).as_deref() == Some(user)
-            && state.gateway_logins.logins.borrow().relies_on_ticket(*client, user, state.shares_users.get())
+            && state.gateway_logins.logins.borrow().relies_on_ticket(*client, user)
     });
     clients.into_iter().for_each(|client| logins::close(state, client));
     state.bridge.tell_raft(ToNode::Tickets(Request::Drop(user.into())));

@@ -62,5 +62,5 @@ pub fn refusal<'w>(
     };
     let settings = module_settings::current();
     let has_password = !settings.cluster_password.is_empty() || !settings.cluster_password_file.is_empty();
-    logins.refusal(client, &sent, state.shares_users.get(), has_password)
+    logins.refusal(client, &sent, has_password)
 }

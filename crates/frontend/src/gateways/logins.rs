@@ -111,6 +111,8 @@ pub struct Sent<'w> {
 pub struct GatewayLogins<W> {
     /// Whether the members serve a client without a password. `None` before the first contact.
     is_open: Option<bool>,
+    /// The server has the cluster's users, and so knows whether `default` needs a password.
+    pub is_shared: bool,
     /// `raft.local-user`.
     own_users: BTreeSet<Word>,
     /// By user, and by the rule that would add the password.
@@ -131,6 +133,7 @@ impl<W> GatewayLogins<W> {
     pub fn new(own_users: &str) -> Self {
         GatewayLogins {
             is_open: None,
+            is_shared: false,
             own_users: own_users.split_ascii_whitespace().map(Word::from).collect(),
             known: BTreeMap::new(),
             newcomers: FxHashMap::default(),
@@ -158,20 +161,14 @@ impl<W> GatewayLogins<W> {
     }
 
     /// Whether the client would be served without a ticket, if that of its user ended.
-    pub fn relies_on_ticket(&self, client: u64, user: &[u8], is_shared: bool) -> bool {
-        let is_served = |it: &Newcomer| it.accepted_as.is_some() || it.early_as.is_some() || is_shared;
+    pub fn relies_on_ticket(&self, client: u64, user: &[u8]) -> bool {
+        let is_served = |it: &Newcomer| it.accepted_as.is_some() || it.early_as.is_some() || self.is_shared;
         !self.is_own_user(user) && self.newcomers.get(&client).is_none_or(is_served)
     }
 
     /// The error for a command of a client that [is new](Self::is_new) (A12). `has_password`: the gateway has one of
     /// its own. A gateway without one can only serve a cluster in which anybody is an administrator.
-    pub fn refusal(
-        &mut self,
-        client: u64,
-        sent: &Sent,
-        is_shared: bool,
-        has_password: bool,
-    ) -> Option<&'static str> {
+    pub fn refusal(&mut self, client: u64, sent: &Sent, has_password: bool) -> Option<&'static str> {
         let newcomer = self.newcomers.get_mut(&client).filter(|_| !is_among(sent.name, &HARMLESS))?;
         if self.own_users.contains(sent.user) {
             return sent.is_data.then_some(OF_GATEWAY);
@@ -186,9 +183,8 @@ impl<W> GatewayLogins<W> {
             newcomer.early_as = Some(sent.user.into());
             return None;
         };
-        // With shared users the server knows whether `default` needs a password.
         if newcomer.accepted_as.as_deref() == Some(sent.user)
-            || sent.user == DEFAULT && (is_open || is_shared)
+            || sent.user == DEFAULT && (is_open || self.is_shared)
         {
             self.newcomers.remove(&client);
             return None;
@@ -358,7 +354,6 @@ mod tests {
         logins.refusal(
             CLIENT,
             &Sent { user: user.as_bytes(), name, subcommand, is_data: name == b"GET" },
-            false,
             true,
         )
     }
