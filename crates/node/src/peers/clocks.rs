@@ -7,8 +7,9 @@
 //! origin changes only if its clock is set or drifts. So the clock of a peer that has died still counts, and a node sees
 //! a jump of its own clock at once, without asking anybody.
 //!
-//! A faulty clock source moves the monotonic clock too, which looks like a pause of the process. After a pause the node
-//! therefore forgets all origins, and is *in doubt* until the peers have answered, or for a second.
+//! After a jump the other clocks may have jumped too, as on one host. And a faulty clock source moves the monotonic clock
+//! as well, which looks like a pause of the process. So after a jump or a pause the node forgets all origins, and is
+//! *in doubt* until the peers have answered, or for a second.
 //!
 //! A clock is *right* if it agrees with those of a majority of the voters. If no clock does, those are right that have
 //! done so before and have not jumped since. A clock is *wrong* if it is not right, and differs from a right one. So no
@@ -47,6 +48,12 @@ pub(super) struct View<'a> {
     pub reading: ClockReading,
 }
 
+struct Doubt {
+    until_us: u64,
+    /// The peers' clocks before a jump. They decide if no peer answers at all.
+    former: BTreeMap<NodeId, Clock>,
+}
+
 #[derive(Default)]
 pub(crate) struct Clocks {
     /// The clocks of the members, this node included.
@@ -54,8 +61,9 @@ pub(crate) struct Clocks {
     wrong: BTreeSet<NodeId>,
     /// This node's clock is wrong because it has jumped.
     has_jumped: bool,
-    /// When the doubt ends at the latest.
-    doubts_until_us: Option<u64>,
+    doubt: Option<Doubt>,
+    /// The time of the last jump or pause. An answer to an earlier question is ignored.
+    steady_since_us: u64,
     /// The term in which this node may serve with its wrong clock.
     excused_in: Option<Term>,
     ask_at_us: u64,
@@ -83,7 +91,7 @@ impl Clocks {
 
     /// Whether this node must wait for the peers' answers before it serves or logs anything further.
     pub fn is_in_doubt(&self) -> bool {
-        self.doubts_until_us.is_some()
+        self.doubt.is_some()
     }
 
     /// How far the clock of member `id` is ahead of that of node `own`.
@@ -110,21 +118,20 @@ impl Clocks {
         let former = self.known.get(&view.id).copied();
         let jumps = former.is_some_and(|former| former.origin_ms.abs_diff(origin_ms) >= JUMP_MS);
         let was_paused = former.is_some_and(|former| now_us >= former.read_us + CLOCK_TOLERANCE_MS * 1000);
-        let doubts = was_paused && (self.known.len() > 1 || self.is_in_doubt());
-        let is_trusted = former.is_some_and(|former| former.is_trusted) && !jumps && !doubts;
-        self.known.insert(view.id, Clock { origin_ms, is_trusted, read_us: now_us });
-        if jumps {
-            self.excused_in = None;
-        }
-        if doubts {
-            self.known.retain(|id, _| *id == view.id);
-            self.doubts_until_us = Some(now_us + MAX_ROUND_TRIP_US);
-            self.ask_again();
-        } else if jumps {
-            self.judge(view);
-            self.has_jumped = self.is_wrong(view.id);
+        let is_trusted = former.is_some_and(|former| former.is_trusted);
+        let mut own = Clock { origin_ms, is_trusted, read_us: now_us };
+        if jumps || was_paused {
+            let mut former = std::mem::take(&mut self.known);
+            former.remove(&view.id);
+            if !former.is_empty() || was_paused && self.is_in_doubt() {
+                former.retain(|_, _| !was_paused);
+                self.doubt = Some(Doubt { until_us: now_us + MAX_ROUND_TRIP_US, former });
+            }
+            self.excused_in.take_if(|_| jumps);
+            (own.is_trusted, self.steady_since_us) = (false, now_us);
             self.ask_again();
         }
+        self.known.insert(view.id, own);
     }
 
     /// The question for all peers, if it is due. The node has a turn twice a second, so this needs no deadline.
@@ -150,7 +157,11 @@ impl Clocks {
                 });
             }
             ClockFrame::Time { asked_us, time_ms, is_trusted } => {
-                let round_trip_us = now_us.checked_sub(asked_us).filter(|it| *it <= MAX_ROUND_TRIP_US)?;
+                self.doubt.iter_mut().for_each(|doubt| doubt.former.clear());
+                let is_of_use = |round_trip_us: &u64| {
+                    *round_trip_us <= MAX_ROUND_TRIP_US && asked_us >= self.steady_since_us
+                };
+                let round_trip_us = now_us.checked_sub(asked_us).filter(is_of_use)?;
                 let origin_ms = origin_ms(time_ms, asked_us + round_trip_us / 2);
                 self.known.insert(from, Clock { origin_ms, is_trusted, read_us: now_us });
                 self.judge(view);
@@ -161,7 +172,10 @@ impl Clocks {
     }
 
     fn judge(&mut self, view: &View) {
-        let members = &view.members.0;
+        let (members, now_us) = (&view.members.0, view.reading.now_us);
+        if let Some(doubt) = self.doubt.as_mut().filter(|doubt| now_us >= doubt.until_us) {
+            self.known.append(&mut doubt.former);
+        }
         self.known.retain(|id, _| *id == view.id || members.contains_key(id));
         let agree = |id: NodeId, other: NodeId| {
             let margin_ms = if self.is_wrong(id) || self.is_wrong(other) { MARGIN_MS } else { 0 };
@@ -170,20 +184,19 @@ impl Clocks {
         let voters = || members.iter().filter(|(_, member)| member.voting).map(|(id, _)| *id);
         let has_majority =
             |id: &NodeId| 2 * voters().filter(|voter| agree(*id, *voter)).count() > voters().count();
-        let is_trusted = |id: &NodeId| {
-            self.known[id].is_trusted && view.reading.now_us <= self.known[id].read_us + TRUST_US
-        };
+        let is_trusted =
+            |id: &NodeId| self.known[id].is_trusted && now_us <= self.known[id].read_us + TRUST_US;
         let ids = || self.known.keys().copied();
         let mut right: Vec<NodeId> = ids().filter(has_majority).collect();
         if right.is_empty() {
             right = ids().filter(is_trusted).collect();
         }
         let is_wrong = |id: &NodeId| !right.contains(id) && right.iter().any(|other| !agree(*id, *other));
-        if right.is_empty() && self.doubts_until_us.is_some_and(|until_us| view.reading.now_us < until_us) {
+        if right.is_empty() && self.doubt.as_ref().is_some_and(|doubt| now_us < doubt.until_us) {
             return;
         }
         self.wrong = ids().filter(is_wrong).collect();
-        let has_doubted = self.doubts_until_us.take().is_some();
+        let has_doubted = self.doubt.take().is_some();
         self.has_jumped = (self.has_jumped || has_doubted) && self.forbids_serving(view.id, view.term);
         self.known.entry(view.id).and_modify(|own| own.is_trusted = right.contains(&view.id));
     }
@@ -284,19 +297,37 @@ mod tests {
     }
 
     #[test]
-    fn own_jump_is_seen_at_once_and_ends_an_excuse() {
+    fn own_jump_is_wrong_if_the_others_have_not_jumped_and_ends_an_excuse() {
         for voters in [2, 3] {
             let mut bench = Bench::among(voters, 0);
             (2..=voters).for_each(|id| bench.hear(id, 0, true));
-            bench.set_clock(HOUR_MS);
-            assert!(bench.clocks.has_jumped() && bench.clocks.forbids_serving(1, 7));
+            let jump = |bench: &mut Bench, own_ms, other_ms| {
+                bench.set_clock(own_ms);
+                assert!(bench.clocks.is_in_doubt());
+                bench.hear(2, other_ms, other_ms == 0);
+                assert!(!bench.clocks.is_in_doubt());
+                (bench.clocks.has_jumped(), bench.clocks.forbids_serving(1, 7))
+            };
+            assert_eq!(jump(&mut bench, HOUR_MS, 0), (true, true));
             bench.receive(2, ClockFrame::Excuse { term: 7 });
             assert_eq!([7, 8].map(|term| bench.clocks.forbids_serving(1, term)), [false, true]);
-            bench.set_clock(2 * HOUR_MS);
-            assert!(bench.clocks.has_jumped() && bench.clocks.forbids_serving(1, 7));
-            bench.set_clock(0);
-            assert!(!bench.clocks.has_jumped() && bench.wrong().is_empty());
+            assert_eq!(jump(&mut bench, 2 * HOUR_MS, 0), (true, true));
+            assert_eq!(jump(&mut bench, 0, 0), (false, false));
+            assert_eq!(jump(&mut bench, HOUR_MS, HOUR_MS), (false, false));
         }
+    }
+
+    #[test]
+    fn node_that_is_cut_off_judges_its_jump_by_the_clocks_that_it_knew() {
+        let mut bench = Bench::among(3, 0);
+        [2, 3].into_iter().for_each(|id| bench.hear(id, 0, true));
+        bench.set_clock(HOUR_MS);
+        let now_us = bench.now_us + MAX_ROUND_TRIP_US;
+        let reading = ClockReading { now_us, time_ms: now_us / 1000 + HOUR_MS };
+        let view = View { id: 1, term: 1, members: &bench.members, reading };
+        bench.clocks.read(&view);
+        bench.clocks.question(&view);
+        assert!(bench.clocks.has_jumped());
     }
 
     #[test]
