@@ -62,6 +62,26 @@ fn transfer_to_a_node_that_could_not_serve_is_refused_with_the_reason() {
 }
 
 #[test]
+fn status_names_the_lack_of_descriptors_that_keeps_the_followers_from_taking_over() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(3);
+    let leader = cluster.serving_leader();
+    let followers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    let mut admin = cluster.connect(followers[0]);
+    let mut says = |words: &str| {
+        admin.run("RAFT.STATUS").text().split_whitespace().collect::<Vec<_>>().join(" ").contains(words)
+    };
+    wait_for("a sound cluster", PATIENCE, || says("Healthy"));
+    for follower in followers {
+        limit_descriptors(cluster.server_at(follower).pid().expect("it runs"), 8);
+    }
+    wait_for("the note", PATIENCE, || says("out of file descriptors"));
+    cluster.server(leader).kill();
+    wait_for("the outage", PATIENCE, || says("UNHEALTHY") && !says(" ready "));
+    assert!(says("out of file descriptors") && says("LimitNOFILE"));
+}
+
+#[test]
 fn full_preferred_node_gets_leadership_neither_by_priority_nor_at_a_shutdown() {
     let _serial = serial(seconds(120));
     let mut cluster = Cluster::start_calm(3);

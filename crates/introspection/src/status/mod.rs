@@ -118,10 +118,14 @@ impl<'s> Overview<'s> {
     }
 
     fn reasons(&self, own: &Result<(), String>) -> Vec<String> {
-        match self.problems() {
+        let mut reasons = match self.problems() {
             problems if !problems.is_empty() && !self.members.is_empty() => problems,
             _ => own.clone().err().into_iter().collect(),
+        };
+        if self.status.awaits_second_voter {
+            reasons.push("writes are refused until a second node of raft.seeds has joined and votes".into());
         }
+        reasons
     }
 
     /// What is left if the members `stopped` stop. An error says that the cluster would not serve.
@@ -242,9 +246,6 @@ impl<'s> Overview<'s> {
                 "answered writes may be lost, as no node could execute them: RAFT.STATUS names the keys"
                     .into(),
             );
-        }
-        if self.status.awaits_second_voter {
-            problems.push("writes are refused until a second node of raft.seeds has joined and votes".into());
         }
         if has_leader && !self.status.former_voters.is_empty() {
             problems.push("a change of the membership is not committed yet".into());
