@@ -1,49 +1,39 @@
-//! A leader slows its writers down to the pace of followers that execute more slowly.
+//! A leader slows its writers down to the pace of followers that execute more slowly. The shim of `tests/chaos` slows one.
 
 use crate::unanswered::{ask, wait_reply};
-use cluster::{Cluster, PATIENCE, millis, seconds, serial, wait_for};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Instant;
+use cluster::{CALM, Server, Setup, compile_library, millis, seconds, serial};
 
-/// The followers execute about one write in this time, because a client keeps their main threads asleep.
-const SLEEP: &str = "DEBUG SLEEP 0.05";
-/// The server reads 16 KiB of the feed between two sleeps.
-const VALUE_BYTES: usize = 16 << 10;
+/// Where the shim's control file has the time that a server needs for a write of `slow:count` (`struct control`).
+const SLOW_WRITE_AT: usize = 80;
+const SLOW_WRITE_US: u64 = 200_000;
+const WRITES: u64 = 70;
+/// The follower needs five seconds for so many writes.
+const MAX_BACKLOG: u64 = 25;
 
 #[test]
-fn backlog_of_slower_followers_stops_growing() {
+fn writer_waits_for_a_slower_follower() {
     let _serial = serial(seconds(180));
-    let mut cluster = Cluster::start_calm(2);
-    let (leader, follower) = (cluster.serving_leader(), cluster.follower());
-    let (leader, follower) = (cluster.server_at(leader), cluster.server_at(follower));
-    let (is_over, value) = (AtomicBool::new(false), "v".repeat(VALUE_BYTES));
-    let number = |server: &cluster::Server, field| server.field(field).parse::<u64>().expect("a number");
-    let backlog = || {
-        let applied = number(follower, "raft_last_applied_index");
-        number(leader, "raft_commit_index").saturating_sub(applied)
-    };
-    let [early, late] = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            // A pipeline leaves the server no turn without a sleep.
-            let (mut sleeper, deadline) = (follower.connect(), Instant::now() + 2 * PATIENCE);
-            while !is_over.load(Relaxed) && Instant::now() < deadline {
-                sleeper.run(SLEEP);
-            }
-        });
-        let mut writer = leader.connect();
-        let backlogs = [(); 2].map(|()| {
-            for _ in 0..150 {
-                assert!(writer.call(&["SET", "key", &value]).expect("a reply").is_ok());
-                std::thread::sleep(millis(5));
-            }
-            backlog()
-        });
-        is_over.store(true, Relaxed);
-        backlogs
+    let home = tempfile::tempdir().expect("a directory");
+    let library = compile_library(home.path(), "faults", include_str!("../chaos/shim/faults.c"));
+    let control = home.path().join("control");
+    std::fs::write(&control, [&[0; SLOW_WRITE_AT][..], &SLOW_WRITE_US.to_ne_bytes()].concat())
+        .expect("a file");
+    let environment = [("LD_PRELOAD", &*library), ("CHAOS_CONTROL", &*control), ("CHAOS_LOG", home.path())]
+        .map(|(name, path)| (name.to_string(), path.display().to_string()));
+    let [leader, follower] = [Vec::new(), environment.to_vec()].map(|environment| {
+        Server::start(
+            CALM.into_iter().fold(Setup { environment, ..Setup::with_module() }, Setup::module_argument),
+        )
     });
-    assert!(late < early + 30, "the backlog has grown from {early} to {late} entries");
-    assert!(leader.log_text().contains("writers wait for them"), "{early} {late}");
-    wait_for("the follower to catch up", PATIENCE, || backlog() == 0);
-    wait_reply(leader, "RAFT.STATUS", &["Healthy"]);
-    assert_eq!(ask(leader, "SET key last"), "OK");
+    assert!(ask(&leader, "RAFT.CLUSTER INIT").starts_with("OK"));
+    assert!(ask(&follower, &format!("RAFT.CLUSTER JOIN {}", leader.address())).starts_with("OK"));
+    wait_reply(&leader, "RAFT.STATUS", &["Healthy: 2 voters"]);
+    let (mut writer, mut reader) = (leader.connect(), follower.connect());
+    for _ in 0..WRITES {
+        writer.run("INCR slow:count");
+        std::thread::sleep(millis(50));
+    }
+    let executed: u64 = reader.run("RAFT.DEBUG EXEC GET slow:count").text().parse().expect("a number");
+    assert!(WRITES - executed <= MAX_BACKLOG, "the follower has executed {executed} of {WRITES} writes");
+    assert!(leader.log_text().contains("writers wait for them"));
 }

@@ -7,7 +7,8 @@
  * of day and CLOCK_BOOTTIME, which elections and leases go by.
  *
  * The shim also resets or delays single connections on which the process forwards commands, makes certain arguments
- * of INCRBYFLOAT end the process, and spoils dumps. The rest of the process runs unchanged.
+ * of INCRBYFLOAT end the process, slows the writes of one key, and spoils dumps.
+ * The rest of the process runs unchanged.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -58,6 +59,8 @@ struct control {
     _Atomic uint64_t near_port;
     /* Each dump for a snapshot gets a key that no server loads. */
     _Atomic uint64_t spoils_dumps;
+    /* The server needs this long for each command with SLOW_KEY that it reads. */
+    _Atomic uint64_t slow_write_us;
     /* What has been done. */
     _Atomic uint64_t spoilt_dumps;
     _Atomic uint64_t resets;
@@ -264,6 +267,24 @@ ssize_t recv(int socket, void *bytes, size_t length, int flags) {
 
 static int starts_with(const char *text, const char *prefix) {
     return strncmp(text, prefix, strlen(prefix)) == 0;
+}
+
+static const char SLOW_KEY[] = "slow:count";
+
+/* A slow server reads in small pieces, so that it executes the commands of its feed one by one. */
+ssize_t read(int file, void *bytes, size_t length) {
+    char thread[16] = "";
+    uint64_t delay_us = control ? control->slow_write_us : 0;
+    if (delay_us == 0 || prctl(PR_GET_NAME, thread) != 0 || starts_with(thread, "raft")) {
+        return syscall(SYS_read, file, bytes, length);
+    }
+    ssize_t count = syscall(SYS_read, file, bytes, length < 256 ? length : 256);
+    const char *rest = bytes, *end = rest + (count > 0 ? count : 0);
+    while ((rest = memmem(rest, (size_t)(end - rest), SLOW_KEY, sizeof SLOW_KEY - 1))) {
+        usleep((useconds_t)delay_us);
+        rest++;
+    }
+    return count;
 }
 
 /* The server calls this for the argument of INCRBYFLOAT, in the middle of the command. See judges/poison.rs. */

@@ -15,7 +15,8 @@ pub enum Circumstance {
     /// The node is not running: it was killed, was shut down, has crashed, or has exited after a disk error.
     Down(usize),
     AskedToGo(usize),
-    /// It is paused or asleep, or its steady clock jumps as after a sleep of its machine.
+    /// It is paused or asleep, its steady clock jumps as after a sleep of its machine, or it stops serving because its
+    /// time of day has jumped.
     StandsStill(usize),
     /// What the first says to the second may not arrive.
     Cut(usize, usize),
@@ -139,6 +140,8 @@ impl Chronicle {
             self.note(Circumstance::Compacts(node));
         } else if line.contains("Slow script detected") {
             self.busy.insert(node);
+        } else if line.contains("the clock has jumped") {
+            self.note(Circumstance::StandsStill(node));
         } else if line.contains("BUG REPORT START") {
             // A node that crashes closes its connections at once, but its process stays to write the report.
             self.note(Circumstance::Down(node));

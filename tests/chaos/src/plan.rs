@@ -172,6 +172,10 @@ pub enum Fault {
     ClockJump(Target, i64),
     /// In millionths; leases stand clocks that are less than a tenth off.
     ClockDrift(Target, i64),
+    /// The time of day of one node is off by so many milliseconds, while locks are held. It has a round of its own.
+    WrongClock(Target, i64),
+    /// All followers execute one client's writes more slowly than the leader. It has a round of its own.
+    SlowFollowers,
     /// `CLIENT KILL TYPE replica` and `master`: the link between the module and its server, whichever there is.
     CutLocal(Target),
     Transfer,
@@ -222,7 +226,7 @@ pub enum Fault {
 }
 
 /// The kinds that a run draws from, and that a long run must all have had.
-pub const KINDS: [&str; 44] = [
+pub const KINDS: [&str; 46] = [
     "kill",
     "kill several",
     "pause",
@@ -267,7 +271,10 @@ pub const KINDS: [&str; 44] = [
     WRONG_DUMPS,
     DEFECTS[0],
     DEFECTS[1],
+    OF_SUCCESSION[0],
+    OF_SUCCESSION[1],
 ];
+pub const OF_SUCCESSION: [&str; 2] = ["wrong clock", "slow followers"];
 pub const DEFECTS: [&str; 2] = ["failing write", "crashing write"];
 /// In the order of [`Packets`].
 pub const DROPS: [&str; 3] = ["dropped loopback", "dropped peer port", "dropped client port"];
@@ -318,6 +325,8 @@ impl Fault {
             Fault::DiskFull(_) => "full disk",
             Fault::ClockJump(..) => "clock jump",
             Fault::ClockDrift(..) => "clock drift",
+            Fault::WrongClock(..) => OF_SUCCESSION[0],
+            Fault::SlowFollowers => OF_SUCCESSION[1],
             Fault::CutLocal(_) => "local link",
             Fault::Transfer => "transfer",
             Fault::Compact(_) => "compaction",
@@ -383,6 +392,8 @@ impl Fault {
             "full disk" => Fault::DiskFull(target),
             "clock jump" => Fault::ClockJump(target, *random.pick(&[-3_600_000, -500, 500, 3_600_000])),
             "clock drift" => Fault::ClockDrift(target, *random.pick(&[-90_000, 90_000])),
+            "wrong clock" => Fault::WrongClock(target, *random.pick(&[-3_600_000, 3_600_000])),
+            "slow followers" => Fault::SlowFollowers,
             "local link" => Fault::CutLocal(target),
             "transfer" => Fault::Transfer,
             "compaction" => Fault::Compact(target),
@@ -550,6 +561,7 @@ impl Plan {
         plan.draw_full_rollbacks(scale);
         plan.draw_drops();
         plan.draw_wrong_dumps();
+        plan.draw_succession();
         if Random::new(seed, 106).chance(300) {
             plan.turn_on_defects(scale);
         }
@@ -584,6 +596,17 @@ impl Plan {
             let restart =
                 Event { at_ms: FIRST_FAULT_MS + 3_000, lasts_ms: 100, fault: Fault::KillSeveral(self.nodes) };
             self.rounds.push(vec![Event { at_ms: FIRST_FAULT_MS, lasts_ms: 4_000, fault }, restart]);
+        }
+    }
+
+    /// Adds a round for each of [`OF_SUCCESSION`], each with a probability of 40 %.
+    fn draw_succession(&mut self) {
+        let random = &mut Random::new(self.seed, 111);
+        for (kind, lasts_ms) in OF_SUCCESSION.into_iter().zip([3_000, 12_000]) {
+            if random.chance(400) && !self.has(Feature::Maxmemory) {
+                let fault = Fault::draw(kind, self.nodes, random);
+                self.rounds.push(vec![Event { at_ms: 2 * FIRST_FAULT_MS, lasts_ms, fault }]);
+            }
         }
     }
 

@@ -86,6 +86,7 @@ enum Field {
     ResetCountdown,
     NearPort,
     SpoilsDumps,
+    SlowWriteUs,
     SpoiltDumps,
     Resets,
     FailedSyncs,
@@ -160,6 +161,11 @@ impl Control {
 
     pub fn spoil_dumps(&self, spoils: bool) {
         self.put(Field::SpoilsDumps, spoils.into());
+    }
+
+    /// Makes the server need this long for each write of the key `slow:count`.
+    pub fn slow_writes(&self, delay_ms: u32) {
+        self.put(Field::SlowWriteUs, i64::from(delay_ms) * 1000);
     }
 
     pub fn set_write(&self, write: Write) {

@@ -12,7 +12,9 @@ use crate::features::{self, Feature, Features};
 use crate::fleet::former_module;
 use crate::judges::observer::View;
 use crate::nemesis::Nemesis;
-use crate::plan::{DEFECTS, DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OTHER_RELEASE, Plan, WRONG_DUMPS};
+use crate::plan::{
+    DEFECTS, DROPS, FULL_ROLLBACK, FormerRelease, KINDS, OF_SUCCESSION, OTHER_RELEASE, Plan, WRONG_DUMPS,
+};
 use crate::record::Record;
 use crate::shim::Control;
 use crate::violation::{Result, Violation};
@@ -217,7 +219,7 @@ impl Summary {
         let kinds = KINDS.into_iter().filter(|kind| !self.done.contains_key(kind));
         let impossible: &[&str] = match self.former_release {
             FormerRelease::Drawn => &[],
-            FormerRelease::Always => &DEFECTS,
+            FormerRelease::Always => &[DEFECTS[0], DEFECTS[1], OF_SUCCESSION[0], OF_SUCCESSION[1]],
             FormerRelease::Never => &[OTHER_RELEASE],
         };
         let kinds = kinds.filter(|kind| !impossible.contains(kind)).map(|kind| (kind, kind));

@@ -42,6 +42,8 @@ pub enum Violation {
     Changes(String),
     #[error("a write that followers cannot execute: {0}")]
     Defect(String),
+    #[error("for the next leader: {0}")]
+    Succession(String),
     #[error("RAFT.WATCH: {0}")]
     Watch(String),
     #[error(

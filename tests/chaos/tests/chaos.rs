@@ -162,6 +162,15 @@ fn cluster_with_tls_and_a_witness_survives_new_addresses_for_all() {
     play(&plan, &[effects::RELOCATIONS]);
 }
 
+#[test]
+fn locks_outlive_a_wrong_clock_and_slow_followers_get_no_long_backlog() {
+    let rounds: [&[_]; 2] = [
+        &[(500, 2_000, Fault::WrongClock(Target::Leader, 3_600_000))],
+        &[(500, 12_000, Fault::SlowFollowers)],
+    ];
+    play(&written(10, 3, &[Feature::Forwarding], &rounds), &[]);
+}
+
 /// The faults of a seed, on the shipped features and these others.
 fn drawn(seed: u64, nodes: usize, round_ms: u64, others: &[Feature]) -> Plan {
     let plan = Plan::draw(seed, &Scale { nodes: Some(nodes), rounds: 1, round_ms, clients: 6 });

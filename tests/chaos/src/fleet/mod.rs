@@ -437,6 +437,7 @@ impl Fleet {
         control.set_sync(Sync::Fine);
         control.set_write(Write::Fine);
         control.mend_clocks();
+        control.slow_writes(0);
         self.nodes[node].disk_faults = 0;
     }
 

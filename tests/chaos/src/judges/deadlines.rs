@@ -133,8 +133,9 @@ pub struct Deadlines(Vec<Worker<Vec<Miss>>>);
 impl Deadlines {
     /// Starts no client if a fault changes a clock. A server measures timeouts by its wall clock, also without the module.
     pub fn start(fleet: &Fleet, round: usize, events: &[Event], bounds: Bounds) -> Deadlines {
-        let changes_clock =
-            |event: &Event| matches!(event.fault, Fault::ClockJump(..) | Fault::ClockDrift(..));
+        let changes_clock = |event: &Event| {
+            matches!(event.fault, Fault::ClockJump(..) | Fault::ClockDrift(..) | Fault::WrongClock(..))
+        };
         if events.iter().any(changes_clock) {
             return Deadlines(Vec::new());
         }

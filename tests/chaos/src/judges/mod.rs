@@ -21,5 +21,6 @@ pub mod restore;
 pub mod scans;
 pub mod settings;
 pub mod silence;
+pub mod succession;
 pub mod warden;
 pub mod watcher;

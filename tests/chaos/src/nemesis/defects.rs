@@ -83,8 +83,8 @@ impl Nemesis<'_> {
         }
     }
 
-    fn ask_leader(&mut self, line: &str) -> Result<Value> {
-        self.tend_until("answer of a leader after a defect", |nemesis| {
+    pub(super) fn ask_leader(&mut self, line: &str) -> Result<Value> {
+        self.tend_until("answer of a leader", |nemesis| {
             nemesis.fleet.ask(nemesis.leader(), line, 25 * TICK).filter(|reply| !reply.is_error(""))
         })
     }

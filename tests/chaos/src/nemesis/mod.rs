@@ -8,6 +8,7 @@
 //! | forwarding | the shim resets single connections to the leader; a client sends an endless script, or a command that crashes or kills its server |
 //! | servers | a write of another module fails or crashes on the followers, and its leader may be killed; in a round of their own |
 //! | disks and clocks | the shim makes syncs and writes fail or hang, fills the disk and moves the clocks |
+//! | successors | one wrong time of day beside locks, and followers that execute slowly; each in a round of its own |
 //! | stored data | a wiped disk, or a flipped bit in a segment, an index file, META or a snapshot; on a minority of the voters in each round |
 //! | dumps | the shim adds a key that no server loads, and the leader dies at one step of that, in a round of its own |
 //! | operators | transfers, joins, removals, snapshots, rotations of the secret, changes of passwords, users and shared settings, and `RAFT.RESTORE`. One of all keys waits until only the cache writes |
@@ -26,6 +27,7 @@ mod notes;
 mod operator;
 mod relocation;
 mod rollback;
+mod succession;
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
@@ -159,7 +161,10 @@ impl<'a> Nemesis<'a> {
                         // Shift the schedule, so that the later faults keep their intervals.
                         started = Instant::now() - Duration::from_millis(event.at_ms);
                     }
-                    let until = Instant::now() + Duration::from_millis(event.lasts_ms);
+                    // These two faults are over when `begin` returns.
+                    let is_over = matches!(event.fault, Fault::WrongClock(..) | Fault::SlowFollowers);
+                    let until =
+                        Instant::now() + Duration::from_millis(if is_over { 0 } else { event.lasts_ms });
                     let cuts =
                         matches!(event.fault, Fault::Partition(..) | Fault::FullRollback(_) | Fault::Tear(_));
                     self.active.push(Active { until, undo, cuts });
@@ -391,6 +396,8 @@ impl<'a> Nemesis<'a> {
             }
             Fault::ClockJump(target, offset_ms) => Some(self.shift_clock(target, offset_ms, 0)),
             Fault::ClockDrift(target, drift_ppm) => Some(self.shift_clock(target, 0, drift_ppm)),
+            Fault::WrongClock(target, offset_ms) => self.falsify_clock(target, offset_ms, *lasts_ms)?,
+            Fault::SlowFollowers => self.slow_followers(*lasts_ms)?,
             Fault::CutLocal(target) => {
                 let node = self.resolve(target);
                 let server = &self.fleet.nodes[node].server;

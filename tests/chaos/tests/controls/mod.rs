@@ -20,7 +20,7 @@ use redisraft_chaos::client::Client;
 use redisraft_chaos::judges::changes::Stream;
 use redisraft_chaos::judges::logins::Intrusions;
 use redisraft_chaos::judges::warden::Connections;
-use redisraft_chaos::judges::{mistake, restore, silence};
+use redisraft_chaos::judges::{mistake, restore, silence, succession};
 use redisraft_chaos::record::Record;
 use redisraft_chaos::roster::Roster;
 use redisraft_chaos::session::Session;
@@ -46,6 +46,14 @@ fn client(roster: &Roster) -> Client {
     let session = Session::new(roster.clone(), Random::new(1, 1), PATIENCE, Arc::default());
     let workload = Arc::new(Mutex::new(Workload::new(0)));
     Client { number: 0, session, record: Arc::default(), workload, think_us: 0 }
+}
+
+#[test]
+fn freed_lock_and_long_backlog_are_found() {
+    succession::judge_lock("lock", &Value::Integer(1)).unwrap();
+    assert_found(succession::judge_lock("lock", &Value::Integer(0)), "has freed the lock");
+    succession::judge_backlog(100, &[0, 60]).unwrap();
+    assert_found(succession::judge_backlog(100, &[0, 40]), "6000 ms of writes left");
 }
 
 #[test]
