@@ -108,6 +108,8 @@ pub(super) fn here(port: u16) -> MembershipFrame {
 /// The notices to `peer` since the last call.
 pub(super) fn notices(driven: &mut Driven, peer: u64) -> Vec<MembershipFrame> {
     driven.take_sent(|to, frame| match frame {
+        // Every follower keeps reporting its progress.
+        Frame::Membership(MembershipFrame::NodeMetadata(_)) => None,
         Frame::Membership(frame) if to == peer => Some(frame),
         _ => None,
     })

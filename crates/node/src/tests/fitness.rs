@@ -1,6 +1,7 @@
 //! Tests of the choice of a successor among voters that cannot all serve.
 
-use super::changing::{notice, notices};
+use super::changing::notice;
+use super::introducing::reported_to;
 use super::*;
 use crate::frames::{MembershipFrame, NodeMetadata, Presence, PresenceFrame};
 use redisraft_consensus::Role;
@@ -184,10 +185,7 @@ fn busy_server_is_reported_to_the_peers_and_its_recovery_is_reported_repeatedly(
     let mut node = Driven::leader_of_three();
     let reported_after = |node: &mut Driven, half_seconds| {
         node.pass(half_seconds);
-        notices(node, 3).into_iter().rev().find_map(|notice| match notice {
-            MembershipFrame::NodeMetadata(metadata) => Some(metadata.preflight.ineligibility),
-            _ => None,
-        })
+        reported_to(node, 3).pop().map(|metadata| metadata.preflight.ineligibility)
     };
     node.main_stalled = true;
     assert_eq!(reported_after(&mut node, 8), Some(Some(Ineligibility::Busy)));

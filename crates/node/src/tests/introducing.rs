@@ -1,17 +1,16 @@
 //! Tests of when a node sends its metadata, and to whom.
 
-use super::changing::{notice, notices};
+use super::changing::notice;
 use super::{Driven, OWN, PaperWorld, effects, members, membership_entry};
-use crate::frames::{MembershipFrame, NodeMetadata};
+use crate::frames::{Frame, MembershipFrame, NodeMetadata};
 use redisraft_model::settings::Settings;
 
 /// The metadata that was reported to `peer` since the last call.
-fn reported_to(driven: &mut Driven, peer: u64) -> Vec<NodeMetadata> {
-    let about = |notice| match notice {
-        MembershipFrame::NodeMetadata(metadata) => Some(metadata),
+pub(super) fn reported_to(driven: &mut Driven, peer: u64) -> Vec<NodeMetadata> {
+    driven.take_sent(|to, frame| match frame {
+        Frame::Membership(MembershipFrame::NodeMetadata(metadata)) if to == peer => Some(metadata),
         _ => None,
-    };
-    notices(driven, peer).into_iter().filter_map(about).collect()
+    })
 }
 
 /// Node 1, which does not vote yet; node 2 leads.

@@ -1,7 +1,8 @@
 //! Tests of witnesses, priorities, and voters that decline their vote.
 
-use super::changing::{notice, notices};
+use super::changing::notice;
 use super::installing::serve;
+use super::introducing::reported_to;
 use super::snapshots::about;
 use super::*;
 use crate::Fatal;
@@ -230,11 +231,10 @@ fn a_removal_leaves_a_voter_with_a_dataset() {
 fn a_node_role_is_repeated_because_a_peer_drops_the_metadata_of_an_unknown_node() {
     let mut witness = Driven::witness();
     for _ in 0..2 {
-        notices(&mut witness, 3);
+        reported_to(&mut witness, 3);
         witness.world.now_us += 1_000_000;
         witness.turn();
-        let tells = |notice: &MembershipFrame| matches!(notice, MembershipFrame::NodeMetadata(metadata) if metadata.node_role == WITNESS);
-        assert!(notices(&mut witness, 3).iter().any(tells));
+        assert!(reported_to(&mut witness, 3).iter().any(|metadata| metadata.node_role == WITNESS));
     }
 }
 
