@@ -53,7 +53,7 @@ fn a_half_closed_client_is_served_unless_its_command_had_no_leader() {
 
 #[test]
 fn half_closed_client_is_served_after_a_brief_loss_of_the_connection_to_the_same_leader() {
-    for (time, sent, reason) in [(BRIEF_LOSS, 2, None), (BRIEF_LOSS + WAIT / 10, 1, Some(Disconnect::HungUp))]
+    for (time, sent, reason) in [(BRIEF_LOSS - WAIT / 10, 2, None), (BRIEF_LOSS, 1, Some(Disconnect::HungUp))]
     {
         let mut server = Server { has_hung_up: true, ..Server::after(&["GET a"]) };
         server.pass(time);
