@@ -217,7 +217,7 @@ impl Readers {
             }
         }
         self.steps = of_front.done + of_calls.done;
-        self.findings.filters.tidy(&view.log);
+        self.findings.filters.tidy(&view.log, self.active.len() + self.parked.len());
         self.findings.effects.tidy(&view.log);
         Ok(ended)
     }

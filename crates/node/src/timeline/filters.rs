@@ -27,7 +27,7 @@ use std::sync::Arc;
 const KEPT_BYTES: usize = 64 << 20;
 /// A filter stays in the sieve for this long after its last call, and at most twice as long.
 const LINGER_US: u64 = 5_000_000;
-/// Beyond so many filters, those without a call leave the sieve early.
+/// Beyond so many filters without a call, they leave the sieve early.
 const MAX_LINGERING: usize = 1 << 14;
 /// So many filters are looked at in one turn.
 const MAX_TIDIED: usize = 1 << 10;
@@ -90,10 +90,16 @@ pub(super) struct Selected {
     pub payload_bytes: usize,
 }
 
+struct Known {
+    sought: Arc<Sought>,
+    /// When a call has last had it, and when the leader was last told of its clues.
+    used_us: u64,
+    told_us: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Filters {
-    /// Each filter, with the time of its last call.
-    known: BTreeMap<Arc<Filter>, (Arc<Sought>, u64)>,
+    known: BTreeMap<Arc<Filter>, Known>,
     /// Invariant: it has each filter once, with the time at which it was put at the end.
     order: VecDeque<(Arc<Filter>, u64)>,
     last_id: u64,
@@ -126,16 +132,19 @@ impl Filters {
 
     /// The filter stays in the sieve while the result is held, and a little longer.
     pub fn seek(&mut self, filter: Filter, now_us: u64) -> Arc<Sought> {
-        if let Some((sought, called_us)) = self.known.get_mut(&filter) {
-            *called_us = now_us;
-            return sought.clone();
+        if let Some(known) = self.known.get_mut(&filter) {
+            known.used_us = now_us;
+            return known.sought.clone();
         }
         let clues =
             self.choose_clues(&filter).into_iter().map(|clue| (self.sieve.add(&clue), clue)).collect();
         self.last_id += 1;
         let sought = Arc::new(Sought { id: self.last_id, filter: Arc::new(filter), clues });
         self.untold.extend(sought.plain_clues());
-        self.known.insert(sought.filter.clone(), (sought.clone(), now_us));
+        self.known.insert(
+            sought.filter.clone(),
+            Known { sought: sought.clone(), used_us: now_us, told_us: now_us },
+        );
         self.order.push_back((sought.filter.clone(), now_us));
         sought
     }
@@ -144,7 +153,7 @@ impl Filters {
     /// leader is, and again every few seconds, because a frame may be lost.
     pub fn take_untold(&mut self, leader: Option<(Term, NodeId)>) -> Vec<Clue> {
         if leader.is_some() && std::mem::replace(&mut self.told, leader) != leader {
-            self.untold = self.known.values().flat_map(|(sought, _)| sought.plain_clues()).collect();
+            self.untold = self.known.values().flat_map(|known| known.sought.plain_clues()).collect();
         }
         std::mem::take(&mut self.untold)
     }
@@ -164,21 +173,24 @@ impl Filters {
         }
     }
 
-    /// Drops the filters and studies that nobody uses. Call it after the readers of a turn.
-    pub fn tidy<W: World>(&mut self, log: &LogView<W>) {
+    /// Drops the filters and studies that nobody uses. Call it after the readers of a turn, of which `calls` remain.
+    pub fn tidy<W: World>(&mut self, log: &LogView<W>, calls: usize) {
         self.studies.tidy(log);
         let now_us = log.now_us();
         for _ in 0..self.order.len().min(MAX_TIDIED) {
-            let is_full = self.order.len() > MAX_LINGERING;
+            let is_full = self.order.len() > MAX_LINGERING + calls;
             let is_due = |(_, since_us): &mut (_, u64)| is_full || now_us >= *since_us + LINGER_US;
-            let Some((filter, since_us)) = self.order.pop_front_if(is_due) else { return };
-            let (sought, used_us) = self.known.get_mut(&filter).expect("it is in the order");
+            let Some((filter, _)) = self.order.pop_front_if(is_due) else { return };
+            let Known { sought, used_us, told_us } = self.known.get_mut(&filter).expect("it is in the order");
             let is_held = Arc::strong_count(sought) > 1;
             if is_held {
                 *used_us = now_us;
             }
             if is_held || !is_full && now_us < *used_us + LINGER_US {
-                self.untold.extend(sought.plain_clues().filter(|_| now_us >= since_us + LINGER_US));
+                if now_us >= *told_us + LINGER_US {
+                    *told_us = now_us;
+                    self.untold.extend(sought.plain_clues());
+                }
                 self.order.push_back((filter, now_us));
             } else {
                 sought.clues.iter().for_each(|(_, clue)| self.sieve.remove(clue));
