@@ -41,7 +41,14 @@ impl Seen {
     /// # Errors
     /// When the reply repeats an entry, or its indexes are out of order.
     pub fn accept(&mut self, asked: u64, reply: &Value) -> Result<u64> {
-        let (next, entries) = (reply.array()[0].integer() as u64, reply.array()[1].array());
+        let next = reply.array()[0].integer() as u64;
+        let entries = match reply.array()[1].array() {
+            // The time of the call was up while it was behind. The reply covers the same as one without entries.
+            [only] if only.array()[0].integer() as u64 + 1 == next && only.array()[1].array().is_empty() => {
+                &[]
+            }
+            entries => entries,
+        };
         let indexes = Vec::from_iter(entries.iter().map(|it| it.array()[0].integer() as u64).chain([next]));
         if indexes[0] < asked || !indexes.is_sorted_by(|one, other| one < other) {
             let what =
