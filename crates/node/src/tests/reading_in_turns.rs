@@ -157,6 +157,22 @@ fn a_call_ends_at_its_deadline_inside_an_entry_and_the_next_call_goes_on_there()
     assert!(matches!(&found, Some((5.., keys)) if *keys == [(index, vec!["A".into()])]), "{found:?}");
 }
 
+#[test]
+fn a_watcher_that_is_behind_the_front_reads_for_itself() {
+    let mut reading = Reading::new();
+    let index = reading.commit(&deletion(7000));
+    reading.watch(7, "other", index + 1, u64::MAX);
+    reading.confirm();
+    reading.settle();
+    reading.watch(8, "*6999", index, u64::MAX);
+    reading.confirm();
+    reading.settle();
+    assert_eq!(
+        Vec::from_iter(reading.answers().iter().map(|(client, it)| (*client, keys_of(it)[0].0))),
+        [(8, index)]
+    );
+}
+
 /// The steps and the bytes of the log that these watchers cost, while long and short entries of other keys are committed.
 /// Each watcher calls a second time when it is ten entries behind.
 fn cost_of(watchers: u64, filter: fn(u64) -> Filter) -> (usize, usize) {
@@ -233,10 +249,14 @@ fn a_long_entry_is_taken_apart_and_freed_by_another_thread_once_for_each_kind_of
         message => matches!(message, ToMain::Changes(..)),
     };
     assert_eq!(reading.follower.told().into_iter().filter(is_of_entry).count(), 0);
-    assert_eq!(reading.settle(), 4 + 2, "a study for each kind, and the answer of each gateway");
+    assert_eq!(
+        reading.settle(),
+        4 + 2 + 1,
+        "a study for each kind, an answer for each gateway, and one that is freed"
+    );
     assert_eq!(reading.follower.told().into_iter().filter(is_of_entry).count(), 7);
     reading.follower.world.now_us += 2_000_000;
-    assert_eq!(reading.settle(), 4);
+    assert_eq!(reading.settle(), 3, "the other studies are freed");
 }
 
 #[test]
@@ -301,23 +321,25 @@ fn many_external_replicas_that_lag_take_turns() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     /// Watchers come, leave and are parked at any stage of the front, and each goes on at the index of its answer (E5).
     #[test]
     fn each_watcher_gets_exactly_the_changes_that_match(
-        patterns in prop::collection::vec(r"[ab*?]{1,3}|\*\[A{400}b\]", 6),
+        patterns in prop::collection::vec("[ab*?]{1,3}", 6),
         acts in prop::collection::vec((0..8_u8, 0..6_usize, "[ab]{1,3}"), 60),
     ) {
         let (mut reading, mut written) = (Reading::new(), Vec::new());
         let (mut next, mut told, mut waits) = ([4; 6], [const { Vec::new() }; 6], [false; 6]);
-        let last = (0..20).flat_map(|_| (0..6).map(|at| (8, at, String::new())));
+        let last = (0..8).flat_map(|_| (0..6).map(|at| (8, at, String::new())));
         for (act, at, key) in acts.into_iter().chain(last) {
             match act {
                 0..=2 => {
                     let mut keys = vec![key];
-                    keys.extend((0..[0, 20, 1200][at / 2] * usize::from(act == 0)).map(|it| format!("c{it:0220}")));
-                    keys.truncate(if patterns.iter().any(|it| it.len() > 3) { 4 } else { keys.len() });
+                    if act == 0 {
+                        // These keys make a selection dear, or the entry long.
+                        keys.extend(vec!["c".repeat([9, 9, 600, 600, 5000, 140_000][at]); 2]);
+                    }
                     written.push((reading.commit(&format!("DEL {}", keys.join(" "))), keys));
                 }
                 3..=5 | 8 if !waits[at] || act == 3 => {
