@@ -6,8 +6,10 @@
 //!   clients have seen.
 //! * The leader deletes an expired key only when a client or its sampling finds it, which can take minutes.
 
+use redisraft_model::status::preflight::CLOCK_TOLERANCE_MS;
+
 /// The clocks of two nodes differ by less than this, or the status names one of them.
-const CLOCKS_DIFFER_MS: i64 = 2000;
+const CLOCKS_DIFFER_MS: i64 = CLOCK_TOLERANCE_MS.cast_signed();
 
 /// The times that a value has left by this machine's clock. They are negative once they have passed.
 #[derive(Clone, Copy, Debug)]
