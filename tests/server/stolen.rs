@@ -1,4 +1,5 @@
 //! The rows of the table of stolen things in `docs/security.md`. The thief is this file, and speaks as a gateway does.
+//! `monitoring.rs` tries the password for monitoring.
 
 use crate::gateway_logins::{GATEWAY, logged_in, protected};
 use cluster::{Cluster, Connection, PATIENCE, Value, seconds, serial, wait_for};
