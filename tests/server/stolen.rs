@@ -126,12 +126,11 @@ fn password_of_a_program_gives_only_the_rights_of_its_user() {
     for line in ["GET salary", "SET reports:1 two", "RAFT.TAP 1 0 0 0 0 0 0 1 0 0 0", "RAFT.CHANGES FROM 1"] {
         assert!(thief.run(line).is_error("NOPERM"), "{line}");
     }
-    // Its ticket is of no use without a user that may be a gateway.
-    let ticket = bytes(&thief.run("RAFT.FORWARD TICKET").array()[0]).try_into().unwrap();
+    // Not even an administrator's ticket stands in for that of a gateway.
     let mut gateway = Thief::with_password_of_gateway(&cluster);
-    (gateway.grant.user, gateway.grant.ticket) = (b"reports".into(), ticket);
-    gateway.tickets.insert(b"reports".into(), ticket);
-    assert!(gateway.forward(session_of("reports")).is_err());
+    gateway.log_in("default", "admin");
+    (gateway.grant.user, gateway.grant.ticket) = (b"default".into(), gateway.tickets[&b"default"[..]]);
+    assert!(gateway.forward(session_of("default")).is_err());
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub enum Foreign {
 pub struct Knowledge {
     /// The cluster's id and history (A4), and the name of its secret.
     cluster: Option<(String, u32, u64)>,
-    /// The last secret that a member has trusted this gateway with.
+    /// The secret, while the members trust this gateway with it.
     secret: Option<Secret>,
     since: Option<Since>,
     /// The leader has refused the gateway's own ticket.
@@ -168,7 +168,9 @@ impl Knowledge {
                 Some(tap::name_of(&secret))
             }
             SecretUpdate::Withheld(grant) => {
-                self.since.get_or_insert(grant.since);
+                // A gateway that is no longer trusted gives up the past.
+                let earlier = self.since.filter(|_| self.secret.is_none());
+                (self.secret, self.since) = (None, earlier.or(Some(grant.since)));
                 Some(grant.name)
             }
             SecretUpdate::None | SecretUpdate::NeedsLogin => None,

@@ -150,7 +150,7 @@ impl Tickets {
         }
     }
 
-    /// `secret` is any that this gateway has had. It names the alias if a member of release 0.6.0 has judged the login.
+    /// `secret` names the alias if a member of release 0.6.0 has judged the login.
     pub fn on_logged_in(
         &mut self,
         result: Result<Option<Issued>, CallError>,

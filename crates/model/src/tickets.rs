@@ -69,6 +69,11 @@ pub fn life_of(user: &User) -> Word {
     format!("born {}", user.born).into()
 }
 
+/// The key of the tickets of gateways' own users. The ticket of a client that is an administrator must not serve as one.
+pub fn key_of_gateways(secret: &Secret) -> Secret {
+    mac(secret, &[b"gateways"])
+}
+
 pub fn issue(secret: &Secret, user: &[u8], life: &[u8]) -> Ticket {
     mac(secret, &[b"ticket", user, life])
 }

@@ -150,7 +150,7 @@ impl Audience {
             let since =
                 Since::new(&secret, asked.origin, if asked.next > 0 { asked.next } else { response.next });
             let grant = own.and_then(|(user, password)| {
-                let ticket = member.users.issue(&secret, user, password)?;
+                let ticket = member.users.issue(&tickets::key_of_gateways(&secret), user, password)?;
                 Some(Grant { name: tickets::public_name(&secret), since, user: user.into(), ticket })
             });
             response.secret = grant.map_or(SecretUpdate::NeedsLogin, SecretUpdate::Withheld);

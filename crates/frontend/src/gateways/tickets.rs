@@ -99,7 +99,9 @@ impl<S: Commands> Users<'_, S> {
             self.check(secret, user, |ticket| is_proof_of(ticket, proof))
         };
         let (own, others) = pairs.split_first().ok_or(Stale::Own)?;
-        let found = secrets.into_iter().find_map(|secret| Some((secret, check(&secret, own)?)));
+        let found = secrets
+            .into_iter()
+            .find_map(|secret| Some((secret, check(&tickets::key_of_gateways(&secret), own)?)));
         let (secret, own) = found.ok_or(Stale::Own)?;
         if let Some(user) = acts_as.filter(|user| !others.iter().any(|[other, _]| other == user)) {
             return Err(Stale::Of(user.into()));
@@ -145,7 +147,8 @@ pub(super) mod tests {
     fn gateway_acts_only_as_a_user_whose_ticket_it_proves_beside_its_own() {
         let local = shared(&[("gateway", 1), ("ann", 1), ("bob", 1)]);
         let users = Users { shared: &local, server: &Stub(&[]) };
-        let [own, ann] = [&b"gateway"[..], b"ann"].map(|user| users.issue(&SECRET, user, None).unwrap());
+        let own = users.issue(&tickets::key_of_gateways(&SECRET), b"gateway", None).unwrap();
+        let ann = users.issue(&SECRET, b"ann", None).unwrap();
         let admit = |pairs: &[[&[u8]; 2]], user: &[u8]| {
             users.admit([[2; 32], SECRET], pairs, Some(user), |ticket, proof| ticket == proof).map(|it| it.0)
         };
@@ -154,6 +157,7 @@ pub(super) mod tests {
         assert_eq!(admit(&[[b"gateway", &own], [b"bob", &ann]], b"bob"), Err(Stale::Of(b"bob".into())));
         assert_eq!(admit(&[[b"gateway", &own]], b"gateway"), Err(Stale::Of(b"gateway".into())));
         assert_eq!(admit(&[[b"gateway", &ann], [b"ann", &ann]], b"ann"), Err(Stale::Own));
+        assert_eq!(admit(&[[b"ann", &ann], [b"ann", &ann]], b"ann"), Err(Stale::Own));
         assert_eq!(admit(&[], b"ann"), Err(Stale::Own));
     }
 
