@@ -161,7 +161,7 @@ fn gateway_takes_no_orders_without_a_password_before_its_first_contact() {
     {
         assert!(client.run(line).is_error("LOADING"), "{line}");
     }
-    assert!(client.run("AUTH default word").is_ok() && client.run(&order).is_error("LOADING"));
+    assert!(client.run("AUTH default word").is_error("LOADING") && client.run(&order).is_error("LOADING"));
     assert!(client.run("PING").text() == "PONG" && client.run("RAFT.HEALTH").text().contains("member"));
 
     let gateway = Server::start(with_password(&[free_port()]).server_arguments("--requirepass mine"));

@@ -69,8 +69,8 @@ impl Tickets {
                 self.set(DEFAULT, Some(ticket), effects);
                 true
             }
-            None if self.own.is_some() => return,
-            // A trusted gateway goes by its own server. It will need a ticket for these clients when the trust ends.
+            None if self.own.is_some() || self.is_open == Some(false) => return,
+            // Release 0.6.0 does not say, so the gateway goes by its own server. It needs a ticket when the trust ends.
             None => {
                 self.expect(DEFAULT, effects);
                 true

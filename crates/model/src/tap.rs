@@ -303,7 +303,7 @@ pub struct TapResponse {
     pub users: Option<Change>,
     /// `users` has aliases in place of passwords.
     pub is_concealed: bool,
-    /// `None` from a member that trusts the gateway.
+    /// `None` from release 0.6.0, and until the gateway's login is confirmed.
     pub anonymous: Option<Anonymous>,
     /// The users whose tickets the member refuses.
     pub stale: Vec<Word>,

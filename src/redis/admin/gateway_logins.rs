@@ -5,7 +5,7 @@ use crate::redis::admin::{Admin, logins};
 use crate::redis::clients::Serving;
 use crate::redis::clients::gateway_logins::{Waiter, Wrapped};
 use crate::redis::config::module_settings;
-use crate::redis::sys::api::blocked::Blocked;
+use crate::redis::sys::api::blocked::{self, Blocked};
 use crate::redis::sys::api::{Ctx, Done, OwnedStr};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::hello;
@@ -25,8 +25,13 @@ pub fn rewrite(state: &Admin, command: &mut Filtered) -> bool {
     let (serving, server) = (state.serving, ThisServer { ctx: state.serving.context, state });
     let Some(client) = command.sender_id() else { return false };
     let words = Vec::from_iter((0..).map_while(|at| command.word(at)));
-    let judge =
-        serving.gateway_logins.logins.borrow_mut().judge(client, &words, &state.sharing.local(), &server);
+    let judge = serving.gateway_logins.logins.borrow_mut().judge(
+        client,
+        &words,
+        &state.sharing.local(),
+        &server,
+        clock::now_us(),
+    );
     let is_hello = command.has(0, "hello");
     let (wrapped, hidden) = match judge {
         Judge::Server => return false,
@@ -88,12 +93,18 @@ pub fn handle(ctx: &Ctx, state: &'static Admin, report: Report) {
             unproven.into_iter().for_each(|client| logins::close(serving, client));
         }
         Report::Stale(user) => {
-            let has_ended = all.borrow_mut().renew(&user, until_us());
+            // A client that has just got its verdict is logged in at the end of this turn.
+            let has_clients = || blocked::are_waking() || !clients_of(serving, &user).is_empty();
+            let has_ended = all.borrow_mut().renew(&user, until_us(), has_clients);
             has_ended.then(|| end(serving, &user));
         }
         Report::Verdict(verdict) => {
-            let Concluded { waiters, result, user, has_ended } =
-                all.borrow_mut().conclude(verdict, &state.sharing.local(), &ThisServer { ctx, state });
+            let Concluded { waiters, result, user, has_ended } = all.borrow_mut().conclude(
+                verdict,
+                &state.sharing.local(),
+                &ThisServer { ctx, state },
+                clock::now_us(),
+            );
             has_ended.then(|| end(serving, &user));
             let result = result
                 .map_err(|error| error.map_or_else(|| no_leader(&serving.bridge.status()), String::from));
@@ -123,13 +134,14 @@ fn answer(state: &'static Serving, waiter: Waiter, user: Vec<u8>, result: Result
     });
 }
 
+fn clients_of(state: &Serving, user: &[u8]) -> Vec<u64> {
+    state.logins.borrow().clients().filter(|client| state.user_of(*client).as_deref() == Some(user)).collect()
+}
+
 /// Disconnects the clients of a user that has no ticket.
 fn end(state: &Serving, user: &[u8]) {
-    let mut clients = Vec::from_iter(state.logins.borrow().clients());
-    clients.retain(|client| {
-        state.user_of(*client).as_deref() == Some(user)
-            && state.gateway_logins.logins.borrow().relies_on_ticket(*client, user)
-    });
+    let mut clients = clients_of(state, user);
+    clients.retain(|client| state.gateway_logins.logins.borrow().relies_on_ticket(*client, user));
     clients.into_iter().for_each(|client| logins::close(state, client));
     state.bridge.tell_raft(ToNode::Tickets(Request::Drop(user.into())));
 }

@@ -57,6 +57,8 @@ pub struct Audience {
     presented: Option<Presented>,
     asked: Question,
     checked: Option<Checked>,
+    /// The users that could subscribe at the last answer.
+    subscribers: Vec<Word>,
 }
 
 /// Whether the user has the command, whatever its channels.
@@ -143,7 +145,10 @@ impl Audience {
         let (asked, is_trusted) = (self.asked, self.is_trusted(member));
         let withheld = match response.secret {
             SecretUpdate::Is(secret) if !member.gives_away(&secret) => Some(secret),
-            _ if is_trusted => return,
+            _ if is_trusted => {
+                response.anonymous = self.presented.is_some().then(|| self.check(member).anonymous);
+                return;
+            }
             _ => None,
         };
         if let Some(secret) = withheld {
@@ -157,6 +162,8 @@ impl Audience {
         }
         response.users.iter_mut().for_each(|users| tickets::conceal(&member.identity.secret, users));
         response.is_concealed = true;
+        let subscribers = self.check(member).subscribers.clone();
+        let former_subscribers = std::mem::replace(&mut self.subscribers, subscribers);
         let checked = self.check(member);
         response.anonymous = own.map(|_| checked.anonymous);
         if is_trusted {
@@ -172,6 +179,11 @@ impl Audience {
             false => response.stale = checked.stale.clone(),
         }
         response.heard.retain_mut(|heard| checked.may_hear(member.users.server, heard));
+        // A6: the server keeps the subscriptions of a user that has lost the commands for them.
+        let has_lost = |user: &Word| !checked.subscribers.contains(user) && checked.users.contains(user);
+        if former_subscribers != checked.subscribers && former_subscribers.iter().any(has_lost) {
+            response.heard.insert(0, Heard::Gap);
+        }
         // A cache may hold a key that its user has just lost the right to.
         if asked.interest.keys && !asked.confirms && response.users.is_some() {
             response.heard.insert(0, Heard::AllKeys);

@@ -7,6 +7,7 @@
 //! * A12 A gateway serves a client only as a user whose login a member has accepted. Until the first contact a client
 //!   without a password changes nothing of the gateway itself, which could be made to send its own password elsewhere.
 
+use super::audience::UNSHARED_CHECK_US;
 use super::tickets::{needs_no_password, passwords_at};
 use crate::keyspace::Commands;
 use crate::shared_config::Local;
@@ -17,6 +18,8 @@ use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const DEFAULT: &[u8] = b"default";
+/// The most passwords that are kept of a user that needs none, and so has endlessly many.
+const MAX_UNTOLD: usize = 8;
 pub const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const AWAITS_USERS: &str = "LOADING this gateway has not yet got the users of its cluster from a member";
 const NO_LOGIN: &str = "NOAUTH Authentication required.";
@@ -48,6 +51,8 @@ const EARLY: [&str; 17] = [
     "punsubscribe",
     "pubsub",
 ];
+/// These would show what the gateway has fetched for other users.
+const LISTENING: [&str; 4] = ["subscribe", "psubscribe", "ssubscribe", "pubsub"];
 const EARLY_OF_CLIENT: [&str; 9] =
     ["setname", "setinfo", "getname", "id", "info", "tracking", "caching", "no-touch", "reply"];
 
@@ -69,6 +74,7 @@ struct Known {
     /// What the server takes for it, and whether users were shared then. `None` if the server cannot tell it from
     /// others, so that a member must judge each login.
     at_server: Option<(Word, bool)>,
+    accepted_us: u64,
 }
 
 /// A client that is not known to have a login of the cluster.
@@ -171,7 +177,9 @@ impl<W> GatewayLogins<W> {
     pub fn refusal(&mut self, client: u64, sent: &Sent, has_password: bool) -> Option<&'static str> {
         let newcomer = self.newcomers.get_mut(&client).filter(|_| !is_among(sent.name, &HARMLESS))?;
         if self.own_users.contains(sent.user) {
-            return sent.is_data.then_some(OF_GATEWAY);
+            let tracks = is_among(sent.name, &["client"])
+                && sent.subcommand.is_some_and(|it| is_among(it, &["tracking"]));
+            return (sent.is_data || tracks || is_among(sent.name, &LISTENING)).then_some(OF_GATEWAY);
         }
         let Some(is_open) = self.is_open else {
             let of_client = is_among(sent.name, &["client"])
@@ -204,7 +212,14 @@ impl<W> GatewayLogins<W> {
         self.newcomers.iter().filter(|(_, it)| is_unproven(it)).map(|(client, _)| *client).collect()
     }
 
-    pub fn judge(&mut self, client: u64, words: &[&[u8]], shared: &Local, server: &impl Commands) -> Judge {
+    pub fn judge(
+        &mut self,
+        client: u64,
+        words: &[&[u8]],
+        shared: &Local,
+        server: &impl Commands,
+        now_us: u64,
+    ) -> Judge {
         let (user, password) = match Attempt::all_of(|at| words.get(at).copied())[..] {
             [] => return Judge::Server,
             [Attempt::Anonymous] => {
@@ -220,15 +235,16 @@ impl<W> GatewayLogins<W> {
         let (rule, is_named, is_shared) =
             (rules::of_password(password), words.len() > 2, shared.state().is_on());
         if self.is_open.is_none() {
-            let own = passwords_at(server, user);
-            if own.contains(&rule) {
-                self.newcomers.entry(client).or_default().configured_as = Some(user.into());
-            } else if !(is_named && needs_no_password(&own)) {
+            if !passwords_at(server, user).contains(&rule) {
                 return Judge::Nobody(AWAITS_USERS);
             }
+            self.newcomers.entry(client).or_default().configured_as = Some(user.into());
+
             return Judge::Server;
         }
-        let known = self.known.get(user).and_then(|all| all.get(&rule)?.at_server.clone());
+        // Without shared users the server does not learn that the members have lost a password.
+        let is_fresh = |known: &&Known| is_shared || now_us < known.accepted_us + UNSHARED_CHECK_US;
+        let known = self.known.get(user).and_then(|all| all.get(&rule).filter(is_fresh)?.at_server.clone());
         if let Some((word, _)) = known.filter(|(_, was_shared)| *was_shared == is_shared) {
             self.accept(client, user);
             return Judge::ServerWith(at, word);
@@ -262,19 +278,32 @@ impl<W> GatewayLogins<W> {
         Some(Request::Prove { login: login.clone(), until_us: *until_us })
     }
 
-    /// Tries the user's passwords again. Returns `true` if there is none, so that its clients must be disconnected.
-    pub fn renew(&mut self, user: &[u8], until_us: u64) -> bool {
-        let Some(known) = self.known.get(user) else { return true };
-        let logins = Vec::from_iter(
-            known.values().map(|it| Login { user: user.into(), password: it.password.clone() }),
-        );
-        if self.stale.insert(user.into()) {
-            logins.into_iter().for_each(|login| self.want(login, None, until_us));
+    /// Tries the user's passwords again. Returns `true` if its ticket is given up, for lack of passwords or clients.
+    pub fn renew(&mut self, user: &[u8], until_us: u64, has_clients: impl FnOnce() -> bool) -> bool {
+        if self.stale.contains(user) {
+            return false;
+        }
+        // A login that is under way may bring the next ticket.
+        let is_wanted = self.wanted.iter().any(|it| it.login.user == user);
+        if !(is_wanted || self.known.contains_key(user) && has_clients()) {
+            self.known.remove(user);
+            return true;
+        }
+        self.stale.insert(user.into());
+        let known = self.known.get(user).into_iter().flat_map(BTreeMap::values);
+        for password in Vec::from_iter(known.map(|it| it.password.clone())) {
+            self.want(Login { user: user.into(), password }, None, until_us);
         }
         false
     }
 
-    pub fn conclude(&mut self, verdict: Verdict, shared: &Local, server: &impl Commands) -> Concluded<W> {
+    pub fn conclude(
+        &mut self,
+        verdict: Verdict,
+        shared: &Local,
+        server: &impl Commands,
+        now_us: u64,
+    ) -> Concluded<W> {
         assert!(std::mem::take(&mut self.is_asking), "a verdict follows a request");
         let Wanted { login: Login { user, password }, waiters, .. } =
             self.wanted.pop_front().expect("it was asked for");
@@ -286,10 +315,14 @@ impl<W> GatewayLogins<W> {
                 let word =
                     [&alias, &password].into_iter().find(|word| own.contains(&rules::of_password(word)));
                 let at_server = word.map(|word| (word.clone(), is_shared));
-                // A user that needs no password has endlessly many.
-                known.retain(|_, it| it.at_server.is_some() || at_server.is_some());
+                let untold = || known.iter().filter(|(_, it)| it.at_server.is_none());
+                let oldest =
+                    untold().min_by_key(|(_, it)| it.accepted_us).filter(|_| untold().count() >= MAX_UNTOLD);
+                if let Some(oldest) = oldest.map(|(rule, _)| rule.clone()) {
+                    known.remove(&oldest);
+                }
                 let is_accepted = is_shared || at_server.is_some() || needs_no_password(&own);
-                known.insert(rule, Known { password, at_server });
+                known.insert(rule, Known { password, at_server, accepted_us: now_us });
                 self.stale.remove(&user);
                 match is_accepted {
                     _ if shared.refuses(&user) => Err(Some(UNKNOWN_RULES)),
@@ -336,12 +369,13 @@ mod tests {
             &Vec::from_iter(line.split(' ').map(str::as_bytes)),
             &shared(&[("ann", 1)]),
             &SERVER,
+            0,
         )
     }
 
     fn conclude(logins: &mut GatewayLogins<u64>, verdict: Verdict) -> Concluded<u64> {
         assert!(logins.next_request().is_some() && logins.next_request().is_none());
-        logins.conclude(verdict, &shared(&[("ann", 1)]), &SERVER)
+        logins.conclude(verdict, &shared(&[("ann", 1)]), &SERVER, 0)
     }
 
     fn ann(password: &str) -> Login {
@@ -371,18 +405,38 @@ mod tests {
     #[test]
     fn clients_of_a_user_end_only_when_a_member_has_refused_all_its_passwords() {
         let mut logins = gateway(Some(false));
-        assert!(logins.renew(b"ann", 0));
+        assert!(logins.renew(b"ann", 0, || true));
         for password in ["one", "two"] {
             logins.want(ann(password), None, 0);
             conclude(&mut logins, Verdict::Accepted(b"alias".into()));
         }
         let mut renew = |verdicts: &[Verdict]| {
-            assert!(!logins.renew(b"ann", 0));
+            assert!(!logins.renew(b"ann", 0, || true));
             verdicts.iter().filter(|it| conclude(&mut logins, (*it).clone()).has_ended).count() > 0
         };
         assert!(!renew(&[Verdict::Unknown, Verdict::Unknown]));
         assert!(!renew(&[Verdict::Refused, Verdict::Accepted(b"alias".into())]));
         assert!(renew(&[Verdict::Refused]));
+    }
+
+    #[test]
+    fn ticket_is_given_up_without_clients_but_not_while_a_login_is_under_way() {
+        let mut logins = gateway(Some(false));
+        logins.want(ann("word"), Some(1), 0);
+        assert!(!logins.renew(b"ann", 0, || false));
+        assert!(!conclude(&mut logins, Verdict::Accepted(b"alias".into())).has_ended);
+        assert!(logins.renew(b"ann", 0, || false));
+    }
+
+    #[test]
+    fn member_judges_the_password_of_an_unshared_user_again_after_a_second() {
+        let (mut logins, own, server) = (gateway(Some(false)), Local::new(&[], ""), Stub(&["word"]));
+        logins.want(ann("word"), None, 0);
+        logins.next_request();
+        logins.conclude(Verdict::Accepted(b"alias".into()), &own, &server, 0);
+        let mut judge = |now_us| logins.judge(CLIENT, &[b"AUTH", b"ann", b"word"], &own, &server, now_us);
+        assert_eq!(judge(1), Judge::ServerWith(2, b"word".into()));
+        assert_eq!(judge(UNSHARED_CHECK_US), Judge::Member(2, ann("word")));
     }
 
     #[test]
@@ -405,7 +459,9 @@ mod tests {
         assert_eq!(refusal(&mut gateway(Some(false)), "default", "GET"), Some(NO_LOGIN));
         assert_eq!(refusal(&mut gateway(Some(true)), "default", "GET"), None);
         assert_eq!(refusal(&mut gateway(Some(true)), "by-certificate", "SUBSCRIBE"), Some(OF_GATEWAY));
-        assert_eq!(refusal(&mut gateway(Some(true)), "rescue", "GET"), Some(OF_GATEWAY));
+        for line in ["GET", "PSUBSCRIBE", "CLIENT TRACKING"] {
+            assert_eq!(refusal(&mut gateway(Some(true)), "rescue", line), Some(OF_GATEWAY));
+        }
         assert_eq!(refusal(&mut gateway(Some(false)), "rescue", "CONFIG SET"), None);
     }
 }
