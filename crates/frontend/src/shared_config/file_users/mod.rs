@@ -54,12 +54,14 @@ pub struct FileUsers {
 impl FileUsers {
     /// The server has read its files. `saved` is the record of the former process, and `state` is the end of the log.
     pub fn start(reading: Reading, saved: Option<&[u8]>, state: &State) -> FileUsers {
-        let Some(record) = saved.filter(|_| state.is_on()).and_then(Record::decode) else {
+        let Some(mut record) = saved.filter(|_| state.is_on()).and_then(Record::decode) else {
             let mut it = FileUsers { record: Record::of(reading), ..FileUsers::default() };
             it.start_over();
             it.compare(state);
             return it;
         };
+        // A user that has become local has not been removed from the files.
+        record.reading.users.retain(|name, _| !reading.own_users.contains(name));
         let is_open = |rules: Option<&Vec<Word>>| {
             rules.is_some_and(|rules| rules::is_on(rules) && rules::accepts(rules, &[]))
         };

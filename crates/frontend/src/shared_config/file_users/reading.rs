@@ -4,7 +4,7 @@ use crate::shared_config::AclScan;
 use redisraft_model::shared_config::rules::{self, Part};
 use redisraft_model::shared_config::{User, UsersAndSettings, Word};
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The most revoked passwords in a record. The oldest are forgotten.
 const MAX_REVOKED: usize = 4096;
@@ -23,11 +23,13 @@ pub struct Reading {
     /// The release of the server, on which its words depend.
     pub(super) server: String,
     pub(super) users: BTreeMap<Word, FileUser>,
+    /// The names of `raft.local-user`, which `users` leaves out. No record has them.
+    pub(super) own_users: BTreeSet<Word>,
 }
 
 impl Reading {
-    /// `acl_scan` is complete, and `lines` are those that it was made with. `own_user` is `raft.local-user`.
-    pub fn new(acl_scan: &AclScan, lines: &[Vec<Word>], server: String, own_user: &str) -> Reading {
+    /// `acl_scan` is complete, and `lines` are those that it was made with. `own_users` is `raft.local-user`.
+    pub fn new(acl_scan: &AclScan, lines: &[Vec<Word>], server: String, own_users: &str) -> Reading {
         let written: BTreeMap<&Word, &[Word]> = lines.iter().filter_map(|line| line.split_first()).collect();
         let user = |(name, described): (&Word, &Vec<Word>)| {
             let given = |words: &&[Word]| rules::given(words.iter().map(Vec::as_slice), false).ok();
@@ -40,8 +42,9 @@ impl Reading {
             }
             (name.clone(), FileUser { rules, is_described: line.is_none() })
         };
-        let users = acl_scan.users().filter(|(name, _)| *name != own_user.as_bytes()).map(user);
-        Reading { server, users: users.collect() }
+        let own_users = BTreeSet::from_iter(own_users.split_ascii_whitespace().map(Word::from));
+        let users = acl_scan.users().filter(|(name, _)| !own_users.contains(*name)).map(user).collect();
+        Reading { server, users, own_users }
     }
 
     pub(super) fn rules_of(&self, name: &[u8]) -> Option<&Vec<Word>> {
@@ -75,7 +78,7 @@ pub(super) struct Record {
 
 impl Record {
     pub fn of(reading: Reading) -> Record {
-        Record { reading, revoked: VecDeque::new() }
+        Record { reading: Reading { own_users: BTreeSet::new(), ..reading }, revoked: VecDeque::new() }
     }
 
     pub fn revoke(&mut self, name: &[u8], password: &[u8]) {
@@ -110,7 +113,10 @@ impl Record {
         let users = users.into_iter().map(user).collect::<Option<_>>()?;
         let revoked = settings.get(REVOKED)?.split_whitespace().map(|it| it.parse().ok());
         let revoked = revoked.collect::<Option<_>>()?;
-        Some(Record { reading: Reading { server: settings.remove(SERVER)?, users }, revoked })
+        Some(Record {
+            reading: Reading { server: settings.remove(SERVER)?, users, ..Reading::default() },
+            revoked,
+        })
     }
 }
 

@@ -16,7 +16,11 @@ fn users(text: &str) -> Amendments {
 fn reading(server: &str, text: &str) -> Reading {
     let user =
         |(name, rules): (Word, Option<_>)| (name, FileUser { rules: rules.unwrap(), is_described: true });
-    Reading { server: server.into(), users: users(text).into_iter().map(user).collect() }
+    Reading {
+        server: server.into(),
+        users: users(text).into_iter().map(user).collect(),
+        ..Reading::default()
+    }
 }
 
 /// A node, and the cluster's users.
@@ -131,4 +135,11 @@ fn server_has_the_edited_logins_until_the_cluster_overrules_them() {
     assert_eq!(bench.node.preview(&bench.state), users("a resetpass #2, b -"));
     bench.change("a resetpass #3");
     assert_eq!(bench.node.preview(&bench.state), users("a, b -"));
+}
+
+#[test]
+fn user_that_becomes_local_at_one_node_stays_in_the_cluster() {
+    let mut bench = Bench::founded("a on #1, b on #2");
+    bench.restart(Reading { own_users: [b"b".into()].into(), ..reading("8", "a on #1") }, "");
+    bench.expect("a on #1, b on #2", "a local user");
 }
