@@ -5,7 +5,7 @@
 //! |---|---|
 //! | what the files had | is made |
 //! | changed that part before this node stopped | is made, as on a plain server |
-//! | changed it later, or revoked a password that the edit gives | only removes passwords, and never the last one |
+//! | changed it later, had and left what the edit gives, or revoked a password of it | only removes passwords, and never the last one |
 //! | deleted the user | is not made |
 //!
 //! The removal of a user from the files always counts. Each row but the first is a *conflict*, and is logged.
@@ -18,7 +18,7 @@ use redisraft_model::shared_config::{State, Word, roles};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each part, with the rule that clears it and its name in the server's log.
-const PARTS: [(Part, &str, &str); 9] = [
+pub(super) const PARTS: [(Part, &str, &str); 9] = [
     (Part::Switch, "off", "on or off"),
     (Part::Sanitizing, "sanitize-payload", "sanitizing"),
     (Part::Passwords, "resetpass", "passwords"),
@@ -123,7 +123,8 @@ impl Versions {
                 continue;
             }
             let revives = |rule: &Word| !former.contains(rule) && !current.contains(rule) && is_revoked(rule);
-            let is_outdated = of(&self.logged) != current || edited.iter().any(revives);
+            let is_outdated =
+                of(&self.logged) != current || edited.iter().any(revives) || is_revoked(&whole(&edited));
             let both = format!("was changed both in this node's files and in the cluster ({what})");
             let wanted = if is_outdated {
                 conflict(&format!("{both}, and the cluster's change is the later one and counts"));
@@ -144,6 +145,11 @@ impl Versions {
         }
         rules
     }
+}
+
+/// Stands for all rules of a part in the record.
+pub(super) fn whole(part: &[Word]) -> Word {
+    [&b"all of "[..], &part.join(&b' ')].concat()
 }
 
 fn parts(rules: &[Word]) -> [Vec<Word>; PARTS.len()] {

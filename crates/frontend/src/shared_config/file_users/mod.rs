@@ -99,7 +99,7 @@ impl FileUsers {
         }
     }
 
-    /// Notes the passwords that `change` is about to take from the users of `state`.
+    /// Notes the passwords that `change` is about to take from the users of `state`, and the parts that it replaces.
     pub fn note_revoked(&mut self, state: &State, change: &Change) {
         if change.is_whole && change.items.settings.get(SWITCH).is_none_or(|it| it != "yes") {
             return;
@@ -114,6 +114,14 @@ impl FileUsers {
             for password in part_of(&before.rules, Part::Passwords).iter().filter(|it| !kept.contains(it)) {
                 self.record.revoke(name, password);
                 self.is_unsaved = true;
+            }
+            // An edit that takes all of a part away, such as `off`, always counts.
+            for (part, ..) in merge::PARTS {
+                let left = part_of(&before.rules, part);
+                if !left.is_empty() && after.is_some_and(|user| part_of(&user.rules, part) != left) {
+                    self.record.revoke(name, &merge::whole(&left));
+                    self.is_unsaved = true;
+                }
             }
         }
     }

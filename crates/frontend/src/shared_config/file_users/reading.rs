@@ -72,7 +72,7 @@ pub(super) fn part_of(rules: &[Word], part: Part) -> Vec<Word> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
     pub reading: Reading,
-    /// A digest of each user and password that the cluster has revoked since the reading.
+    /// A digest of each password that the cluster has revoked since the reading, and of each part that it has replaced.
     revoked: VecDeque<u64>,
 }
 

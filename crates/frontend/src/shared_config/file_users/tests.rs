@@ -88,6 +88,21 @@ fn edits_of_the_files_are_merged_with_the_changes_of_the_cluster() {
         ("a revoked password", &["a #2", "a !2 #3"], "a on #2 +get", "", "a on #3 +get"),
         ("the last password", &["a #2", "a !2"], "a on #2 +get", "", "a on #1 +get"),
         ("a later change", &[], "a on #2 +set", "a resetpass #3 +del", "a on #3 +get +del"),
+        (
+            "an edit that the cluster has had",
+            &["a resetpass #2", "a #3"],
+            "a on #2 +get",
+            "",
+            "a on #2 #3 +get",
+        ),
+        (
+            "a user that was loaded",
+            &["b on +@all", "b off -del"],
+            "a on #1 +get, b on +@all",
+            "",
+            "a on #1 +get, b +@all -del",
+        ),
+        ("off in spite of the past", &["a off", "a on"], "a #1 +get", "", "a #1 +get"),
         ("a deleted user", &["a -"], "a on #2 +get", "", ""),
         ("an added and deleted user", &["b on #2", "b -"], "a on #1 +get, b on #2", "", "a on #1 +get"),
     ] {
