@@ -81,7 +81,8 @@ impl Brake {
             let earned = match lag_ms {
                 ..BRAKE_LAG_MS => executed.saturating_mul(2),
                 BRAKE_LAG_MS..LONG_LAG_MS => executed,
-                LONG_LAG_MS.. => executed / 2,
+                // Rounded by the position, so that entries which are reported one by one earn half as well.
+                LONG_LAG_MS.. => applied / 2 - (applied - executed) / 2,
             };
             // Releases that no writer has used are not saved up.
             engaged.limit = engaged.limit.min(commit).saturating_add(earned).max(applied);
@@ -162,6 +163,14 @@ mod tests {
         assert!(!bench.brake.is_engaged(), "nobody waits for a server that executes nothing");
         let (answered, _) = bench.run(100, 90, 60);
         assert!((2500..4000).contains(&answered) && bench.commit() - bench.applied < 6500, "{answered}");
+    }
+
+    #[test]
+    fn writers_go_on_beside_a_successor_that_reports_single_entries() {
+        let mut bench = Bench::default();
+        bench.run(100, 90, 0);
+        bench.run(1, 90, 1);
+        assert_eq!(bench.run(100, 90, 1).0, 50);
     }
 
     #[test]
