@@ -52,6 +52,8 @@ struct Doubt {
     until_us: u64,
     /// The peers' clocks before a jump. They decide if no peer answers at all.
     former: BTreeMap<NodeId, Clock>,
+    /// The peers' clocks before a pause. They count again if an answer fits them, as the pause was a real one then.
+    before_pause: BTreeMap<NodeId, Clock>,
 }
 
 #[derive(Default)]
@@ -124,8 +126,8 @@ impl Clocks {
             let mut former = std::mem::take(&mut self.known);
             former.remove(&view.id);
             if !former.is_empty() || was_paused && self.is_in_doubt() {
-                former.retain(|_, _| !was_paused);
-                self.doubt = Some(Doubt { until_us: now_us + MAX_ROUND_TRIP_US, former });
+                let before_pause = if was_paused { std::mem::take(&mut former) } else { BTreeMap::new() };
+                self.doubt = Some(Doubt { until_us: now_us + MAX_ROUND_TRIP_US, former, before_pause });
             }
             self.excused_in.take_if(|_| jumps);
             (own.is_trusted, self.steady_since_us) = (false, now_us);
@@ -163,6 +165,13 @@ impl Clocks {
                 };
                 let round_trip_us = now_us.checked_sub(asked_us).filter(is_of_use)?;
                 let origin_ms = origin_ms(time_ms, asked_us + round_trip_us / 2);
+                let fits = |before: &Clock| before.origin_ms.abs_diff(origin_ms) < JUMP_MS;
+                if let Some(doubt) =
+                    self.doubt.as_mut().filter(|it| it.before_pause.get(&from).is_some_and(fits))
+                {
+                    doubt.before_pause.retain(|id, _| !self.known.contains_key(id));
+                    self.known.append(&mut doubt.before_pause);
+                }
                 self.known.insert(from, Clock { origin_ms, is_trusted, read_us: now_us });
                 self.judge(view);
             }
@@ -287,6 +296,16 @@ mod tests {
             bench.hear(2, passed_ms, true);
             assert_eq!((bench.clocks.is_in_doubt(), bench.clocks.has_jumped()), (false, has_jumped));
         }
+    }
+
+    #[test]
+    fn pause_does_not_make_a_right_clock_wrong_beside_a_dead_peer_and_a_drifting_one() {
+        let mut bench = Bench::among(3, 0);
+        bench.hear(2, 0, true);
+        bench.hear(3, 3000, true);
+        bench.now_us += 5 * PERIOD_US;
+        bench.hear(3, 3000, true);
+        assert_eq!(bench.wrong(), [3]);
     }
 
     #[test]
