@@ -140,6 +140,10 @@ pub fn step_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     }
     match words[..] {
         _ if !serving.gate.leads() => return send_on(ctx, serving),
+        // The caller waits for as long as a server loads, and a second node must load the dataset before it votes.
+        _ if serving.bridge.status().awaits_second_voter && serving.bridge.status().members.len() > 1 => {
+            return ctx.reply_error("LOADING a second node of this new cluster is loading the dataset");
+        }
         _ if !serving.can_write() || !ctx.can_block() => {
             return ctx.reply_error("TRYAGAIN the leader cannot write now");
         }
