@@ -258,7 +258,8 @@ fn open_connection_of_a_disabled_user_is_served_on_a_new_connection_to_the_leade
     wait_for("the user", PATIENCE, || client.run("AUTH app secret").is_ok());
     assert_eq!(client.run("INCR own").integer(), 1);
     assert!(admin.run("ACL SETUSER app off").is_ok());
-    assert!(admin.run("CLIENT KILL USER app").integer() > 0);
+    // With a further filter the command closes only the leader's own connections.
+    assert!(admin.run("CLIENT KILL USER app TYPE normal").integer() > 0);
     assert_eq!(client.run("INCR own").integer(), 2);
     assert!(client.run("INCR other").is_error("NOPERM"));
     assert!(cluster.connect(0).run("AUTH app secret").is_error("WRONGPASS"), "the user is still off");
