@@ -1,6 +1,6 @@
 //! The requests that another server sends to the leader's registry.
 
-use redisraft_frontend::registry::{Kind, Listing, Registry, Request, line_elsewhere, named_lines};
+use redisraft_frontend::registry::{Coverage, Kind, Listing, Registry, Request, line_elsewhere, named_lines};
 use redisraft_resp::{Reply, parse_long_reply};
 
 /// Checks that a request survives encoding and parsing, and that an answer is exactly one reply. Also checks that the
@@ -19,7 +19,7 @@ pub fn check(words: &[&[u8]]) {
         Request::Report(report) => {
             let origin = report.sender.origin;
             assert_eq!(registry.report(1, "host", report, 0), Ok(None));
-            assert_eq!(registry.receivers_for(origin, Kind::Channel, b"a"), 0);
+            assert_eq!(registry.receivers_for(origin, Coverage::All, Kind::Channel, b"a"), 0);
             assert!(registry.forget(1) && !registry.has_subscriptions());
         }
         Request::Pubsub(query) => {
