@@ -128,7 +128,7 @@ pub struct Machine {
     setting_changes: SettingChanges,
     tickets: Tickets,
     /// The last word of calls, with the name of the secret and the version of the tickets that it was made of.
-    presented: Option<((u64, u64), Arc<[u8]>)>,
+    presented: Option<(u64, u64, Arc<[u8]>)>,
     /// What the tap line has found. [`Machine::publish`] adds anything else that prevents serving.
     status: GatewayStatus,
     /// The last problem of each member and seed since a sound answer.
@@ -289,10 +289,11 @@ impl Machine {
 
     fn presented(&mut self) -> Arc<[u8]> {
         let (secret, since) = (self.knowledge.name_of_secret(), self.knowledge.since());
-        let source = (secret, self.tickets.version());
-        self.presented.take_if(|(earlier, _)| *earlier != source);
-        let encode = || (source, Presented { secret, since, stubs: self.tickets.stubs() }.encode().into());
-        self.presented.get_or_insert_with(encode).1.clone()
+        let version = self.tickets.version();
+        self.presented.take_if(|earlier| (earlier.0, earlier.1) != (secret, version));
+        let encode =
+            || (secret, version, Presented { secret, since, stubs: self.tickets.stubs() }.encode().into());
+        self.presented.get_or_insert_with(encode).2.clone()
     }
 
     fn publish(&mut self, view: &View) {

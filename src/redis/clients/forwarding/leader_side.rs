@@ -136,7 +136,7 @@ pub fn admit(
     if !forwarded_session.is_publisher() && !module_settings::current().follower_proxy {
         return Err(DECLINED.into());
     }
-    if state.births.borrow().is_outdated(&forwarded_session) {
+    if state.births.borrow().is_outdated(forwarded_session) {
         return Err(kills::OUTDATED.into());
     }
     if database != 0 && state.slots.is_group() {
