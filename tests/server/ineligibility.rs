@@ -77,8 +77,10 @@ fn status_names_the_lack_of_descriptors_that_keeps_the_followers_from_taking_ove
     }
     wait_for("the note", PATIENCE, || says("out of file descriptors"));
     cluster.server(leader).kill();
-    wait_for("the outage", PATIENCE, || says("UNHEALTHY") && !says(" ready "));
-    assert!(says("out of file descriptors") && says("LimitNOFILE"));
+    wait_for("the outage", PATIENCE, || says("UNHEALTHY") && says("does not answer"));
+    // One of the two may be elected, and the other is a ready follower then.
+    assert!(!holds_within(seconds(3), || says(" loading ")));
+    wait_for("the advice", PATIENCE, || says("out of file descriptors") && says("LimitNOFILE"));
 }
 
 #[test]
