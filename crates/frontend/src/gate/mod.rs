@@ -58,6 +58,9 @@ pub use orphans::MAX_ORPHANS;
 pub use outlet::{Outlet, Sockets};
 pub use parcel::{Parcel, Sent};
 
+/// Takes the place of `Limits::uncommitted` while the leader slows its writers down.
+const BRAKED_BYTES: u64 = 4 << 10;
+
 /// For the targets of `fuzz/`.
 #[doc(hidden)]
 pub mod fuzz {
@@ -500,10 +503,14 @@ impl Gate {
         if shows == Shows::Nothing || !leads {
             return true;
         }
-        if shows == Shows::Anything
-            && (self.progress.uncommitted_bytes() > self.limits.uncommitted || self.bridge.is_behind())
-            && !connection.is_cut
-        {
+        let limit = || {
+            if self.bridge.is_behind() {
+                BRAKED_BYTES.min(self.limits.uncommitted)
+            } else {
+                self.limits.uncommitted
+            }
+        };
+        if shows == Shows::Anything && self.progress.uncommitted_bytes() > limit() && !connection.is_cut {
             connection.keep(Need { committed: batch, ..Need::default() }, std::iter::empty(), 0);
             let wait = connection.waits.or(Some(Wait::Committed(batch)));
             self.waiting.add(client.socket, connection, wait);
