@@ -233,7 +233,10 @@ fn the_port_talks_tls_where_nodes_do() {
     assert!(Connection::open(node.replication_port()).unwrap().run("SYNC").is_error("ERR TLS only"));
     // A server outside any cluster is a replica like any other.
     let replica = Server::start(
-        Setup::with_module().server_arguments(&tls("replica")).server_arguments("--tls-replication yes"),
+        Setup::with_module()
+            .module_argument("tls-enabled=yes")
+            .server_arguments(&tls("replica"))
+            .server_arguments("--tls-replication yes"),
     );
     for key in ["in the dump", "in the stream"] {
         wait_for("a write", PATIENCE, || {

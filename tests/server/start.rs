@@ -375,7 +375,10 @@ fn a_rewritten_configuration_starts_again() {
     let mut servers = homes.each_ref().map(|home| {
         let (setup, file) = (Setup::plain(), home.path().join("redis.conf"));
         let (port, library) = (setup.port, module_library());
-        let module = format!("loadmodule {} log-filename=raftlog addr=127.0.0.1:{port}", library.display());
+        let module = format!(
+            "loadmodule {} log-filename=raftlog addr=127.0.0.1:{port} share-config=no",
+            library.display()
+        );
         fs::write(&file, format!("port {port}\nbind 127.0.0.1\n{module}\n")).expect("a configuration file");
         Server::start(Setup { arguments: vec![file.display().to_string()], ..setup }.directory(home.path()))
     });

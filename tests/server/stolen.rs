@@ -176,7 +176,9 @@ fn machine_of_a_gateway_gives_only_the_logins_that_were_used_there_and_until_the
     assert!(thief.forward(session_of("default")).is_err());
     thief.tickets.remove(&b"default"[..]);
 
-    for line in ["MSET salary 200 reports:2 two", "PUBLISH payroll all", "PUBLISH reports:news now"] {
+    for line in
+        ["MSET salary 200 reports:2 two", "PUBLISH payroll all", "PUBLISH reports:news now", "SET salary 300"]
+    {
         assert!(!admin.run(line).is_error(""));
     }
     let message =

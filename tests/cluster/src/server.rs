@@ -237,11 +237,10 @@ impl Server {
             command.args(["--io-threads", &threads.to_string()]).args(self.use_threads_always());
         }
         if let Some(arguments) = &self.setup.module {
-            command.arg("--loadmodule").arg(self.library()).args(arguments);
             // Most tests give one node a timeout or a limit of its own, often while it has no leader.
-            if !arguments.iter().any(|argument| argument.contains("share-config")) {
-                command.arg("share-config=no");
-            }
+            let unshared =
+                (!arguments.iter().any(|it| it.contains("share-config"))).then_some("share-config=no");
+            command.arg("--loadmodule").arg(self.library()).args(unshared).args(arguments);
         }
         let output = if self.setup.output_is_socket { socket_into(log) } else { log.into() };
         let errors = output.try_clone().expect("a second handle of the output");

@@ -37,7 +37,7 @@ fn begin(new: &[Server]) -> Connection {
 
 /// Repeats `attempt` while it misses a time limit, as happens on a busy machine. Returns the last reply.
 fn in_time(attempt: impl FnMut() -> String) -> String {
-    std::iter::repeat_with(attempt).find(|reply| !reply.contains(" within ")).unwrap()
+    std::iter::repeat_with(attempt).find(|reply| reply.contains("OK") || !reply.contains(" within ")).unwrap()
 }
 
 fn form(new: &[Server]) -> String {
