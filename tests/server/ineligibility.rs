@@ -67,20 +67,32 @@ fn status_names_the_lack_of_descriptors_that_keeps_the_followers_from_taking_ove
     let mut cluster = Cluster::start_calm(3);
     let leader = cluster.serving_leader();
     let followers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    let mut admin = cluster.connect(followers[0]);
-    let mut says = |words: &str| {
-        admin.run("RAFT.STATUS").text().split_whitespace().collect::<Vec<_>>().join(" ").contains(words)
+    let mut admins = Vec::from_iter(followers.iter().map(|node| cluster.connect(*node)));
+    admins.iter_mut().for_each(|admin| drop(admin.run("PING")));
+    let status = |admin: &mut cluster::Connection| {
+        admin.run("RAFT.STATUS").text().split_whitespace().collect::<Vec<_>>().join(" ")
     };
+    let mut says = |words: &str| status(&mut admins[0]).contains(words);
     wait_for("a sound cluster", PATIENCE, || says("Healthy"));
-    for follower in followers {
-        limit_descriptors(cluster.server_at(follower).pid().expect("it runs"), 8);
+    for follower in &followers {
+        limit_descriptors(cluster.server_at(*follower).pid().expect("it runs"), 8);
     }
-    wait_for("the note", PATIENCE, || says("out of file descriptors"));
+    wait_for("the notes", PATIENCE, || {
+        followers.iter().all(|node| says(&format!("{} has run out of file descriptors", cluster.port(*node))))
+    });
+    // The two hand leadership to each other, and each seems to load while it leads.
+    for admin in &mut admins {
+        set(admin, "CONFIG SET raft.election-timeout 500");
+    }
     cluster.server(leader).kill();
-    wait_for("the outage", PATIENCE, || says("UNHEALTHY") && says("does not answer"));
-    // One of the two may be elected, and the other is a ready follower then.
-    assert!(!holds_within(seconds(3), || says(" loading ")));
-    wait_for("the advice", PATIENCE, || says("out of file descriptors") && says("LimitNOFILE"));
+    let mut last = String::new();
+    wait_for("a leader that does not get ready", PATIENCE, || {
+        last = status(&mut admins[0]);
+        last.contains("UNHEALTHY") && last.contains(" loading ")
+    });
+    let is_named =
+        |node: &usize| last.contains(&format!("{} has run out of file descriptors", cluster.port(*node)));
+    assert!(followers.iter().all(is_named) && last.contains("LimitNOFILE"), "{last}");
 }
 
 #[test]
