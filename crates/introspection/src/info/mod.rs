@@ -125,6 +125,7 @@ pub fn fields(build: &Build, status: &Status, gate: &GateStats) -> Vec<Field> {
     fields.add_latency("read_barrier", status.stages.read_barrier);
     fields.add_latency("held", gate.held);
     add_backups(&mut fields, status);
+    fields.add_flag("trusts_gateways", status.trusts_gateways);
     fields.0
 }
 
@@ -289,7 +290,6 @@ fn add_cluster(fields: &mut Fields, status: &Status) {
         fields.add(format!("node{position}"), member_line(member));
     }
     fields.add_flag("secret_rotating", status.is_rotating_secret);
-    fields.add_flag("trusts_gateways", status.trusts_gateways);
     fields.add("duplicate_id", &status.duplicate);
     fields.add("trouble", without_keys(&status.trouble));
     for (position, member) in status.members.iter().enumerate() {
@@ -459,7 +459,7 @@ mod tests {
         let documented: Vec<&str> = DOCUMENTED.split_whitespace().collect();
         assert_eq!(names[..documented.len()], documented);
         assert_eq!(names[documented.len()], "rejected_links_wrong_cluster");
-        assert_eq!(names.len(), documented.len() + 1 + 5 * 5 + 9);
+        assert_eq!(names.len(), documented.len() + 1 + 5 * 5 + 10);
     }
 
     #[test]
