@@ -91,6 +91,47 @@ fn logins_at_a_gateway_behave_as_on_a_plain_server_although_it_has_no_hash_of_a_
     );
 }
 
+/// A server takes only ten words, of 16 KiB each, from a connection that has not logged in.
+#[test]
+fn gateway_with_the_logins_of_many_users_is_admitted_by_a_leader_with_a_password() {
+    let _serial = serial(seconds(180));
+    let (cluster, mut admin) = protected(1);
+    for user in 0..300 {
+        assert!(admin.run(&format!("ACL SETUSER u{user} on >word ~* &* +@all")).is_ok());
+    }
+    let gateway = Server::start(with_password(&cluster.ports()));
+    wait_ready(&gateway, "u299 word");
+    let mut clients =
+        Vec::from_iter((0..300).map(|user| logged_in(gateway.port(), &format!("u{user} word"))));
+    admin.run("CLIENT KILL TYPE normal");
+    // The gateway asks the leader for the script and for the subscribers, in the name of no user.
+    let script = admin.call(&["SCRIPT", "LOAD", "return 7"]).unwrap().text();
+    assert_eq!(clients[299].run(&format!("EVALSHA {script} 0")).text(), "7");
+    assert_eq!(clients[0].run("PUBSUB NUMPAT").text(), "0");
+    wait_ready(&gateway, "u1 word");
+}
+
+#[test]
+fn gateway_stays_ready_while_the_users_of_its_clients_are_deleted() {
+    let _serial = serial(seconds(180));
+    let (cluster, mut admin) = protected(1);
+    let gateway = Server::start(with_password(&cluster.ports()));
+    wait_ready(&gateway, "admin");
+    let logged = gateway.log_text().len();
+    for _ in 0..10 {
+        assert!(admin.run("ACL SETUSER worker on >word ~* +@all").is_ok());
+        wait_ready(&gateway, "worker word");
+        let mut worker = logged_in(gateway.port(), "worker word");
+        worker.send(&["BLPOP", "jobs", "0"]).unwrap();
+        wait_for("the pop", PATIENCE, || admin.run("CLIENT LIST").text().contains("user=worker"));
+        // The failure of that command makes the gateway probe the leader at once.
+        assert_eq!(admin.run("ACL DELUSER worker").integer(), 1);
+        assert!(worker.receive().map_or(true, |reply| reply.is_error("")));
+        std::thread::sleep(seconds(1) / 8);
+    }
+    assert!(!gateway.log_text()[logged..].contains("cannot serve"), "{}", gateway.log_text());
+}
+
 #[test]
 fn new_subscribers_miss_no_message_while_rotations_end_their_tickets() {
     let _serial = serial(seconds(240));

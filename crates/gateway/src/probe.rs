@@ -6,12 +6,11 @@
 
 use crate::events::{Effect, View};
 use redisraft_model::bridge::ToLinks;
+pub use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::tap::Leader;
 use redisraft_net::client::ErrorCode;
 use redisraft_net::{BatchOutcome, DECLINED, Forward};
 
-/// The connection of probes. The main thread numbers its connections from 1.
-pub const PROBE_CONNECTION: u64 = u64::MAX;
 /// Every release answers this with [`DECLINED`], or with a nonce.
 const COMMAND: &[u8] = b"*1\r\n$12\r\nRAFT.FORWARD\r\n";
 /// The pause after a success. Each probe costs the leader a handshake.

@@ -67,6 +67,9 @@ pub struct Forward {
     pub tag: Option<Tag>,
 }
 
+/// The connection of probes (`gateway/probe.rs`). The main thread numbers its connections from 1.
+pub const PROBE_CONNECTION: u64 = u64::MAX;
+
 impl Forward {
     /// A batch of one command that the sender makes itself, with the session [`ForwardedSession::publisher`].
     pub fn of_publisher(

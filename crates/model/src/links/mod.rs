@@ -5,7 +5,7 @@ mod endorsement;
 mod identity;
 mod tag;
 
-pub use batches::{BatchOutcome, Forward, Forwarded, ForwardedSession, Harm, ReplySize};
+pub use batches::{BatchOutcome, Forward, Forwarded, ForwardedSession, Harm, PROBE_CONNECTION, ReplySize};
 pub use endorsement::Endorsement;
 pub use identity::{Incarnation, PeerIdentity, is_cluster_id};
 pub use tag::{BatchName, Tag, hexadecimal};

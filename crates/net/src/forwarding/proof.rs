@@ -17,11 +17,13 @@ use super::ForwardedSession;
 use crate::PeerIdentity;
 use crate::handshake::fresh_nonce;
 use hmac::{Hmac, KeyInit, Mac};
-use redisraft_model::tickets::{self, Credential, Ticket};
+use redisraft_model::tickets::{self, Credential, Ticket, Wallet};
 use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex};
 use sha2::Sha256;
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 /// Makes the nonce of a connection.
 ///
@@ -79,6 +81,19 @@ pub fn admission(
         None => wallet.users.iter().for_each(|(user, ticket)| add(user, ticket)),
     }
     words
+}
+
+/// The part of `credential` that a new connection proves first, if the whole could be too long for that. A server with
+/// a password takes at most ten words from a connection that has not logged in.
+pub(super) fn introduction(
+    credential: &Credential,
+    forwarded_session: &ForwardedSession,
+) -> Option<Credential> {
+    let Credential::Tickets(wallet) = credential else { return None };
+    (forwarded_session.acl_user().is_none() && !wallet.users.is_empty()).then(|| {
+        let (cluster_id, own) = (wallet.cluster_id.clone(), wallet.own.clone());
+        Credential::Tickets(Arc::new(Wallet { cluster_id, own, users: BTreeMap::new() }))
+    })
 }
 
 /// Whether `proof` was made with `key` for the node of `identity`. The comparison takes constant time.

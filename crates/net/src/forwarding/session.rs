@@ -19,7 +19,7 @@
 
 use super::answers::{Aside, PoisonCommand};
 use super::framing::{Bounds, Delimiter, Framing};
-use super::proof::admission;
+use super::proof::{admission, introduction};
 use super::window::Window;
 use super::{DECLINED, ForwardedSession, ONLY_FOR_NODES, event};
 use crate::reactor::{Reactor, Readiness};
@@ -28,6 +28,7 @@ use crate::socket::{Filled, Socket};
 use crate::{BatchOutcome, Forward, Tag};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
+use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::tickets::{Credential, Stale};
 use redisraft_resp::{Reply, RespError, encode_command, parse_reply, write_array_header, write_bulk};
 use std::collections::VecDeque;
@@ -52,6 +53,8 @@ pub(super) struct Session {
     forwarded_session: Option<ForwardedSession>,
     /// The credential of the last proof that was sent.
     proven_with: Option<Credential>,
+    /// That proof was only the credential's [`introduction`].
+    is_introduction: bool,
     /// A `MULTI` has been sent and not ended, so the server would queue a proof.
     is_queuing: bool,
     /// A `SELECT` of another database than that of `forwarded_session` has been sent. Only a proof undoes it.
@@ -139,6 +142,7 @@ impl Session {
             nonce: Vec::new(),
             forwarded_session: None,
             proven_with: None,
+            is_introduction: false,
             is_queuing: false,
             may_have_left_database: false,
             request: Some(request),
@@ -206,8 +210,12 @@ impl Session {
         matches!(socket.fill(reactor), Ok(Filled::Drained)) && socket.input.is_empty()
     }
 
-    fn has_proven(&self, credential: &Credential) -> bool {
+    fn has_tried(&self, credential: &Credential) -> bool {
         self.proven_with.as_ref().is_some_and(|proven| proven.is_same(credential))
+    }
+
+    fn has_proven(&self, credential: &Credential) -> bool {
+        self.has_tried(credential) && !self.is_introduction
     }
 
     /// Whether commands would be cut off if the server stopped accepting the secret that this node has used before.
@@ -415,7 +423,7 @@ impl Session {
                     // A rotation of the secret may have ended while the proof was on its way.
                     if step == Step::Admission
                         && matches!(reply, Reply::Error(_))
-                        && !self.has_proven(credential)
+                        && !self.has_tried(credential)
                     {
                         self.prove(credential);
                         continue;
@@ -543,7 +551,12 @@ impl Session {
         };
         match &self.forwarded_session {
             Some(forwarded_session) if *forwarded_session == wanted => {
-                match self.has_proven(credential) && !self.may_have_left_database || self.is_queuing {
+                // A probe tells of the gateway itself, which is not at fault if the ticket of a client has just ended.
+                let is_proven = match request.client {
+                    PROBE_CONNECTION => self.has_tried(credential),
+                    _ => self.has_proven(credential),
+                };
+                match is_proven && !self.may_have_left_database || self.is_queuing {
                     true => self.send_commands(credential),
                     false => self.prove(credential),
                 }
@@ -570,8 +583,10 @@ impl Session {
         if self.omits_born {
             forwarded_session.user = forwarded_session.split_born().0.to_vec();
         }
-        let words = admission(credential, request.node, &self.nonce, &forwarded_session);
-        self.proven_with = Some(credential.clone());
+        let first = introduction(credential, &forwarded_session).filter(|_| self.forwarded_session.is_none());
+        let words =
+            admission(first.as_ref().unwrap_or(credential), request.node, &self.nonce, &forwarded_session);
+        (self.proven_with, self.is_introduction) = (Some(credential.clone()), first.is_some());
         self.say(&Vec::from_iter(words.iter().map(Vec::as_slice)), Step::Admission);
     }
 }
