@@ -282,7 +282,7 @@ fn a_login_from_before_the_first_contact_ends_and_another_cluster_is_refused() {
     let gateway = Server::start(setup(&[member_setup.port]).module_argument("leader-wait-ms=60000"));
     wait_health(&gateway, "cannot connect");
     let (member, mut admin) = found(&member_setup);
-    wait_health(&gateway, "Check raft.cluster-user");
+    wait_health(&gateway, "it needs a login: set raft.cluster-user");
     let mut outsider = gateway.connect();
     outsider.send(&["SET", "k", "stranger"]).unwrap();
     gateway.connect().send(&["CONFIG", "SET", "raft.cluster-password", "word"]).unwrap();

@@ -45,7 +45,10 @@ impl Problem {
                 Some(ErrorCode::WrongPort) => format!("{error}. In raft.seeds, name a member's port for clients"),
                 Some(ErrorCode::UnknownCommand) => {
                     format!("it runs a server without the module: correct the host and port in raft.seeds. Or {TOO_OLD}")}
-                Some(ErrorCode::NoAuth | ErrorCode::NoPerm) => {
+                Some(ErrorCode::NoAuth) => {
+                    "it needs a login: set raft.cluster-user, which needs +raft.tap, and raft.cluster-password".into()
+                }
+                Some(ErrorCode::NoPerm) => {
                     let error = error.reason().trim_end_matches('.');
                     format!("{error}. Check raft.cluster-user, which needs +raft.tap, and raft.cluster-password")
                 }
