@@ -10,7 +10,7 @@ use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{self, Ctx, Done, OwnedStr, Str, client_list, info, timers};
 use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::keyspace::Commands;
-use redisraft_frontend::shared_config::kills::{BY_FORMER_LEADER, Kill};
+use redisraft_frontend::shared_config::kills::{BY_FORMER_LEADER, Kill, ONLY_HERE};
 use redisraft_frontend::shared_config::owner::{Owner, Situation};
 use redisraft_frontend::shared_config::{
     self, AclScan, Circumstances, Local, Survey, mistakes, opens_channels, spreading,
@@ -427,6 +427,9 @@ impl Request {
                 group_users::spread(state, request_id, &self.edit, since, deleted)
             }
             Answer::Outdated if self.is_allowed(ctx, state) => self.send(state, request_id),
+            Answer::Refused(reason) if self.closed.is_some() => {
+                state.pending_requests.answer(request_id, Answer::Refused(format!("{ONLY_HERE}: {reason}")))
+            }
             answer => state.pending_requests.answer(request_id, answer),
         });
     }

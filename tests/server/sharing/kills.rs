@@ -44,6 +44,7 @@ fn kill_and_a_lost_channel_close_connections_at_every_member_and_gateway() {
     ok(&mut admin, "ACL SETUSER other resetchannels");
     others.into_iter().for_each(|connection| assert_ends(connection, "a subscriber"));
 
+    refused(&mut gateway.connect(), "CLIENT KILL USER other", "closed only at this server");
     assert!(admin.run("CLIENT KILL USER default SKIPME no").integer() >= 1);
     assert_ends(admin, "the caller");
 }

@@ -9,6 +9,7 @@ use redisraft_net::ForwardedSession;
 use std::collections::BTreeMap;
 
 pub const OUTDATED: &str = "NOPERM the connections of this user were closed: log in again";
+pub const ONLY_HERE: &str = "the user's connections are closed only at this server";
 pub const BY_FORMER_LEADER: &str = "the user's connections are closed at this node, but may be open at others, as a \
                                     leader of release 0.6.0 cannot close those: send the command again after the upgrade";
 
