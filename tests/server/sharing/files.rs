@@ -1,5 +1,6 @@
 //! Users that are edited in the files of the nodes.
 
+use super::logins::assert_ends;
 use super::{arguments, log_in, ok, users};
 use cluster::{PATIENCE, Server, Setup, seconds, serial, wait_for};
 use std::fs;
@@ -76,18 +77,24 @@ fn edits_of_the_files_reach_all_nodes_once_and_stale_files_revive_nothing() {
     let mut admin = log_in(&nodes[0].server, "admin").unwrap();
     wait_for("three voters", PATIENCE, || admin.run("RAFT.HEALTH CLUSTER").text() == "healthy");
     ok(&mut admin, "ACL SETUSER app -flushall");
+    let open = [(2, "app leaked"), (2, "admin")].map(|(at, login)| log_in(&nodes[at].server, login).unwrap());
 
     // One restart is enough, and the former logins do not work at that node even before the others hear of it.
     nodes[0].server.pause();
     nodes[1].restart_with("redis.conf", &after);
     let logins = ["admin", "app leaked", "leaver gone", "rotated"];
     assert_eq!(logins.map(|login| nodes[1].accepts(login)), [false, false, false, true]);
+    let at_restarted = log_in(&nodes[1].server, "rotated").unwrap();
     nodes[0].server.resume();
+    for connection in open.into_iter().chain([admin, at_restarted]) {
+        assert_ends(connection, "a user that has lost a password");
+    }
     for node in &nodes {
         wait_for("the new user", PATIENCE, || node.accepts("newcomer new"));
         assert!(!["admin", "app leaked", "leaver gone"].iter().any(|login| node.accepts(login)));
         assert!(log_in(&node.server, "app fresh").unwrap().run("FLUSHALL").is_error("NOPERM"));
     }
+    let mut admin = log_in(&nodes[0].server, "rotated").unwrap();
 
     // The cluster revokes what the edit gives, before node 2 restarts with it.
     nodes[2].recorded(|_| ok(&mut admin, "ACL SETUSER app resetpass >later"));

@@ -91,8 +91,8 @@ impl Edit {
             };
             rules::check(name, &given.rules)?;
             let tried = self.rules_to_try(before, &given.rules);
-            let user =
-                User { born: before.map_or(version, |user| user.born), rules: rules::shortest(&tried) };
+            let born = before.filter(|_| given.born != RENEWED).map_or(version, |user| user.born);
+            let user = User { born, rules: rules::shortest(&tried) };
             trial.users.insert(name.clone(), Some(User { born: 0, rules: tried }));
             change.items.users.insert(name.clone(), Some(user));
         }
@@ -118,7 +118,17 @@ impl Edit {
 
     pub fn killed_user(&self) -> Option<&Word> {
         let (name, user) = self.items.users.first_key_value()?;
-        (user.as_ref()?.born == RENEWED).then_some(name)
+        user.as_ref().is_some_and(|user| user.born == RENEWED && user.rules.is_empty()).then_some(name)
+    }
+
+    /// Makes the edit also close the connections of each user that it changes, if `ends` says so of its name and rules.
+    pub fn also_killing(mut self, ends: impl Fn(&Word, &[Word]) -> bool) -> Edit {
+        for (name, user) in &mut self.items.users {
+            if let Some(user) = user.as_mut().filter(|user| ends(name, &user.rules)) {
+                user.born = RENEWED;
+            }
+        }
+        self
     }
 
     pub fn of_users(scope: Scope, users: impl IntoIterator<Item = (Word, Option<Vec<Word>>)>) -> Edit {

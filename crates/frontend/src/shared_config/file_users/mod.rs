@@ -164,7 +164,11 @@ impl FileUsers {
                     log::warn!("{conflict}: {PAGE}");
                 }
                 if !merged.amendments.is_empty() {
-                    return Some(Edit::of_users(Scope::Amend, merged.amendments));
+                    // The restart of a plain server would close the connections of a login that its files have lost.
+                    let ends = |name: &Word, added: &[Word]| {
+                        state.users.get(name).is_some_and(|user| ends_a_login(&user.rules, added))
+                    };
+                    return Some(Edit::of_users(Scope::Amend, merged.amendments).also_killing(ends));
                 }
             }
             self.advance();
@@ -205,4 +209,11 @@ impl FileUsers {
     pub fn take_unsaved(&mut self, state: &State) -> Option<Vec<u8>> {
         (state.is_on() && std::mem::take(&mut self.is_unsaved)).then(|| self.record.encode())
     }
+}
+
+/// Whether a user with the rules `before` refuses, once the rules `added` follow them, a login that it has accepted.
+fn ends_a_login(before: &[Word], added: &[Word]) -> bool {
+    let after = [before, added].concat();
+    let is_lost = |password: &Word| !rules::accepts(&after, &[password]);
+    rules::is_on(before) && (!rules::is_on(&after) || part_of(before, Part::Passwords).iter().any(is_lost))
 }

@@ -78,6 +78,26 @@ impl Bench {
 }
 
 #[test]
+fn only_an_edit_that_ends_a_login_closes_the_connections_of_its_user() {
+    for (founded, change, files, closes) in [
+        ("a on #1", "", "a on #2", true),
+        ("a on #1", "", "a #1", true),
+        ("a on nopass", "", "a on #1", true),
+        ("a on #1", "", "a on #1 #2", false),
+        ("a on #1", "", "a on nopass", false),
+        ("a on #1", "", "a on #1 +get", false),
+        ("a on #1", "a resetpass #2", "a on #2", false),
+    ] {
+        let mut bench = Bench::founded(founded);
+        bench.change(change);
+        let born = |bench: &Bench| bench.state.users[&b"a"[..]].born;
+        let before = born(&bench);
+        bench.restart(reading("8", files), "");
+        assert_eq!(born(&bench) != before, closes, "{founded}, then {files}");
+    }
+}
+
+#[test]
 fn edits_of_the_files_are_merged_with_the_changes_of_the_cluster() {
     for (case, changes, files, missed, expected) in [
         ("no edit", &["a resetpass #2"][..], "a on #1 +get", "", "a on #2 +get"),
