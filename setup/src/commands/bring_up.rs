@@ -196,8 +196,10 @@ pub fn wait_until_ready(node: &Node, service: &mut Service, timeout: u64) -> Res
         }
         let lines: Vec<_> = status.elements().iter().filter_map(Reply::text).collect();
         let is_healthy = lines.first().is_some_and(|verdict| verdict.starts_with("Healthy"));
+        let is_alone = info_field(&info, "raft_num_nodes") == Some("1");
         match is_healthy {
             true => Ok(lines[0].clone()),
+            false if is_alone && node.cluster.seeds.len() > 1 => Ok("It waits for the other nodes.".into()),
             false
                 if ready_since.get_or_insert_with(Instant::now).elapsed()
                     >= SETTLING.min(Duration::from_secs(timeout) / 2) =>
