@@ -53,6 +53,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             state.admin.sharing.look(ctx, state.admin);
             tickets::look(ctx, state.admin);
             restoring::look(ctx, state.admin);
+            seal_open_records(ctx, state);
         }
         Event::Connected(client) => {
             idle_time::learn(ctx, client);
@@ -111,6 +112,15 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             audit::databases_replaced(ctx, state.admin, command);
         }
         Event::Shutdown => stop(ctx, state),
+    }
+}
+
+fn seal_open_records(ctx: &Ctx, state: &MainThread) {
+    let (serving, mut server) = (state.serving, ThisServer { ctx, state: state.admin });
+    if serving.can_write()
+        && let Err(error) = serving.sweep.borrow_mut().step(&mut server, serving.gate.epoch())
+    {
+        log::warn!("records of RAFT.ONCE from an earlier release may stay readable: {error}");
     }
 }
 

@@ -64,7 +64,7 @@ fn a_full_table_refuses_new_commands_and_forgets_only_old_ones() {
     assert!(connection.run("CONFIG SET raft.once-max-size 1024").is_ok());
     let taken =
         (1..100).take_while(|n| !connection.run(&format!("RAFT.ONCE c{n} 1 INCR n")).is_error("OOM")).count();
-    assert_eq!((taken, connection.run("GET n").text().as_str()), (11, "11"), "records of 102 bytes");
+    assert_eq!((taken, connection.run("GET n").text().as_str()), (9, "9"), "records of 123 bytes");
     assert_eq!(connection.run("RAFT.ONCE c1 1 INCR n").integer(), 1);
     assert!(connection.run("CONFIG SET raft.once-retention-ms 1").is_ok());
     wait_for("room", seconds(10), || !connection.run("RAFT.ONCE d 1 INCR n").is_error("OOM"));
@@ -226,4 +226,69 @@ fn a_record_shares_the_fate_of_its_command() {
     let plain =
         Server::start(Setup::plain().directory(directory.path()).server_arguments("--dbfilename copy.rdb"));
     assert_eq!(plain.connect().run("GET n").text(), "5");
+}
+
+fn holds(value: &Value, text: &str) -> bool {
+    value.text().contains(text)
+}
+
+#[test]
+fn reader_of_all_keys_finds_no_past_reply_in_the_table() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(2);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let [mut admin, mut reader, mut elsewhere] = [leader, leader, follower].map(|node| cluster.connect(node));
+    for connection in [&mut admin, &mut elsewhere] {
+        assert!(connection.run("CONFIG SET raft.follower-proxy yes rdbcompression no").is_ok());
+        assert!(connection.run("ACL SETUSER bob on >secret ~* +@all -@admin -@dangerous +sort").is_ok());
+    }
+    assert!(admin.run("SET token used-token").is_ok());
+    assert_eq!(admin.run("RAFT.ONCE c 1 GETDEL token").text(), "used-token");
+    assert!(reader.run("AUTH bob secret").is_ok() && elsewhere.run("AUTH bob secret").is_ok());
+    assert_eq!(reader.run("RPUSH ends __").integer(), 1);
+    let field = "default 1 c";
+    for connection in [&mut reader, &mut elsewhere] {
+        for words in [
+            &["HGETALL", "__raft_once__"][..],
+            &["DUMP", "__raft_once__"],
+            &["SORT", "ends", "BY", "nosort", "GET", &format!("__raft_once*->{field}")],
+            &["EVAL", "return redis.call('HVALS', '__raft_' .. 'once__')", "0"],
+        ] {
+            let reply = connection.call(words).unwrap();
+            assert!(holds(&reply, "1 ") && !holds(&reply, "used-token"), "{words:?}: {reply}");
+        }
+    }
+    assert_eq!(elsewhere.run("RAFT.ONCE c 1 GETDEL token"), Value::Nil, "the same name of another user");
+    let copy = "redis.call('HSET', KEYS[1], 'bob 1 c', redis.call('HGET', KEYS[1], ARGV[1]))";
+    assert_eq!(reader.call(&["EVAL", copy, "1", "__raft_once__", field]).unwrap(), Value::Nil);
+    assert!(reader.run("RAFT.ONCE c 1 GETDEL token").is_error("EXECUTED"), "a record in another field");
+
+    assert!(admin.run("RAFT.ROTATE_SECRET").is_ok());
+    cluster.transfer(follower);
+    assert_eq!(cluster.connect(follower).run("RAFT.ONCE c 1 GETDEL token").text(), "used-token");
+}
+
+#[test]
+fn leader_seals_the_records_of_an_earlier_release() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    assert!(connection.run("SELECT 2").is_ok());
+    // More records than one step takes, with the fingerprint of `INCR n`.
+    let fill = "for n = 1, 600 do redis.call('HSET', KEYS[1 + n % 2], 'default ' .. n .. ' c', \
+        n .. ' 6163904463065269045 +old-reply\\r\\n') end";
+    let keys = ["__raft_once__", "__raft_once__:previous"];
+    assert_eq!(connection.call(&["EVAL", fill, "2", keys[0], keys[1]]).unwrap(), Value::Nil);
+    cluster.kill(0);
+    cluster.restart(0);
+    cluster.leader();
+    let mut connection = cluster.connect(0);
+    assert!(connection.run("SELECT 2").is_ok());
+    wait_for("all records to be sealed", seconds(30), || {
+        let tables = keys.map(|key| connection.run(&format!("HVALS {key}")));
+        tables.iter().all(|values| values.array().len() == 300 && !holds(values, "old-reply"))
+    });
+    for sequence in [1, 600] {
+        assert_eq!(connection.run(&format!("RAFT.ONCE c {sequence} INCR n")).text(), "old-reply");
+    }
 }

@@ -10,10 +10,13 @@
 //!   __raft_once__:previous  the same
 //! ```
 //!
+//! That is the *open* form of a record. It is stored encrypted: see `once_seal.rs`.
+//!
 //! A record stays until a higher sequence takes its field, or until its hash is dropped. The first hash replaces the second once
 //! it is older than the retention time, so a record outlives that time. The leader writes the hashes back after a flush.
 
 use crate::keyspace::{LocalRedis, Maxmemory};
+use crate::once_seal;
 use redisraft_text::number;
 use sha2::{Digest, Sha256};
 
@@ -29,6 +32,8 @@ const FIELD_OVERHEAD_BYTES: usize = 64;
 
 const NOT_KEPT: &[u8] =
     b"-EXECUTED the command was executed, but its reply was longer than 1 MiB and is not kept\r\n";
+const NOT_OPENED: &[u8] =
+    b"-EXECUTED the command was executed, but its reply cannot be read since the cluster was restored or recovered\r\n";
 pub const DAMAGED: &str = "ERR the keys __raft_once__ and __raft_once__:previous hold something other than the table of RAFT.ONCE: delete them";
 
 /// The position of the inner command's name.
@@ -54,7 +59,10 @@ pub struct OnceRequest {
 
 /// The sequence of a stored record.
 pub fn sequence_of(record: &[u8]) -> Option<u64> {
-    number::<u64>(record.split(|byte| *byte == b' ').next()?)
+    match once_seal::parts(record) {
+        Some((sequence, _)) => Some(sequence),
+        None => number::<u64>(record.split(|byte| *byte == b' ').next()?),
+    }
 }
 
 /// Adds a record of another table, that of another group or of the past, unless this one has its sequence or a higher one.
@@ -76,7 +84,8 @@ pub fn merge(
             return Ok(());
         }
     }
-    server.write(database, maxmemory, &[b"HSET", KEYS[0], field, record])
+    let record = server.seal().close(field, record);
+    server.write(database, maxmemory, &[b"HSET", KEYS[0], field, &record])
 }
 
 impl OnceRequest {
@@ -112,7 +121,7 @@ impl OnceRequest {
     pub fn first_reply<'r>(&self, record: &'r [u8]) -> Result<Option<&'r [u8]>, String> {
         let mut parts = record.splitn(3, |byte| *byte == b' ');
         let (Some(sequence), Some(fingerprint), Some(reply)) =
-            (parts.next().and_then(number::<u64>), parts.next().and_then(number::<u64>), parts.next())
+            (sequence_of(record), parts.nth(1).and_then(number::<u64>), parts.next())
         else {
             return Err(DAMAGED.into());
         };
@@ -123,6 +132,8 @@ impl OnceRequest {
             Err(format!(
                 "FORGOTTEN sequence {asked} may have been executed before: this client has reached {sequence}, and its last {WINDOW} are kept"
             ))
+        } else if once_seal::parts(record).is_some() {
+            Ok(Some(NOT_OPENED))
         } else if fingerprint != self.fingerprint {
             Err(format!(
                 "ERR this client has used sequence {asked} for another command or protocol version: take a new sequence"

@@ -23,6 +23,8 @@ impl GroupMetadata {
     pub const LIMIT: &str = "limit";
     /// A write whose keys have fixed positions: its name, the first, the last, and the step.
     pub const KEYS: &str = "keys";
+    /// The key for the records of `RAFT.ONCE` in the group's log.
+    pub const SEAL: &str = "seal";
 
     pub fn add(&mut self, name: &str, value: impl std::fmt::Display) {
         self.0 += &format!("{name} {value}\n");

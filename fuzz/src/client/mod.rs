@@ -162,7 +162,8 @@ fn once(words: &[&[u8]]) {
         assert!(Usage::parse(Some(usage.with(client, stored, Some(sequence)).as_bytes()), 1000).is_ok());
     }
     let Ok(request) = OnceRequest::new(b"user", false, client, sequence, command) else { return };
-    assert!(!matches!(request.first_reply(stored), Ok(Some(_))), "a reply ends with a line feed");
+    let is_given = matches!(request.first_reply(stored), Ok(Some(reply)) if !reply.starts_with(b"-EXECUTED"));
+    assert!(!is_given, "a reply ends with a line feed");
     assert_eq!(request.first_reply(&request.record(b":1\r\n")), Ok(Some(&b":1\r\n"[..])));
 }
 

@@ -1,10 +1,12 @@
 //! The [`LocalRedis`] of the server that the module runs in.
 
 use crate::redis::admin::Admin;
+use crate::redis::clients::once;
 use crate::redis::sys::api::{Ctx, How, OwnedStr, evictions};
 use crate::redis::sys::internals::module_memory;
 use redisraft_frontend::command_table::Class;
 use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
+use redisraft_frontend::once_seal::Seal;
 use redisraft_resp::Reply;
 use std::ffi::CStr;
 
@@ -35,6 +37,10 @@ impl Commands for ThisServer<'_> {
 
     fn module_value_bytes(&self, database: u32, key: &[u8], samples: usize) -> Option<u64> {
         self.ctx.in_database(database as i32, || module_memory::bytes_of(self.ctx, key, samples))
+    }
+
+    fn seal(&self) -> Seal {
+        once::seal(self.state.serving)
     }
 
     fn has_roles(&self) -> bool {

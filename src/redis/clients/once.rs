@@ -12,6 +12,7 @@ use redisraft_config::removed_commands::ONCE_NEEDS;
 use redisraft_frontend::dispatch::recording::{self, Called, Missing, NO_FUNCTION, Recorded, Room};
 use redisraft_frontend::gate::Shows;
 use redisraft_frontend::once::{DAMAGED, INNER, KEYS, OnceRequest, USAGE, Usage, inner, is_named};
+use redisraft_frontend::once_seal::Seal;
 use redisraft_model::effects::touched::name_of;
 use redisraft_resp::Reply;
 use std::cell::RefCell;
@@ -112,10 +113,15 @@ fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Result<Done, Strin
         Err(reason) => Called::Failed(reason),
     };
     let record = recording::record(&request, &texts, called, |missing| is_missing(ctx, texts[0], missing));
-    if let Some(Err(error)) = record.map(|record| store(ctx, &request.field, &record)) {
+    if let Some(Err(error)) = record.map(|record| store(ctx, state, &request.field, &record)) {
         log::warn!("a command has overwritten the table of RAFT.ONCE, and is not recorded: {error}");
     }
     reply.map(|reply| reply.forward(ctx))
+}
+
+pub fn seal(state: &Serving) -> Seal {
+    let has_former_member = state.bridge.status().has_former_member;
+    state.bridge.identity().map(|it| Seal::new(&it.secret, has_former_member)).unwrap_or_default()
 }
 
 fn inner_bytes<'w>(words: &[&'w Str]) -> Vec<&'w [u8]> {
@@ -138,7 +144,8 @@ fn look_up(
     let user = user.as_ref().map_or(&[][..], |name| name.bytes());
     let request = OnceRequest::new(user, ctx.speaks_resp3(), words[1].bytes(), words[2].bytes(), texts)?;
     state.flushed.write_back(ctx, state);
-    let recorded = recording::look_up(&request, |key| get(ctx, key, &request.field))?;
+    let open = |record: Vec<u8>| seal(state).open(&request.field, &record).into_owned();
+    let recorded = recording::look_up(&request, |key| Ok(get(ctx, key, &request.field)?.map(open)))?;
     Ok((request, recorded))
 }
 
@@ -182,7 +189,8 @@ fn make_room(ctx: &Ctx, state: &'static Serving) -> Result<(), String> {
 }
 
 /// Reads the table anew, because the command may have been `FLUSHDB` or `SWAPDB`.
-fn store(ctx: &Ctx, field: &[u8], record: &[u8]) -> Result<(), String> {
+fn store(ctx: &Ctx, state: &Serving, field: &[u8], record: &[u8]) -> Result<(), String> {
+    let record = &seal(state).close(field, record);
     let usage = Usage::parse(get(ctx, KEYS[0], USAGE)?.as_deref(), now_ms())?;
     let usage = usage.with(field, record, get(ctx, KEYS[0], field)?.as_deref());
     call(ctx, c"HSET", &[KEYS[0], field, record, USAGE, usage.as_bytes()]).map(drop)

@@ -179,7 +179,9 @@ fn point_is_restored_into_fewer_and_into_more_groups() {
     for (restored, value) in [(fewer, "later"), (more, "saved")] {
         assert_keys(&restored, value);
         assert_users(&restored, &["ann", "default"]);
-        let lines = [lines[0], lines[1], "LRANGE {bar}list 0 -1", "EXPIRETIME bar", "FCALL of_b 1 bar"];
+        // No backup has the key to the recorded replies.
+        assert!(lines[..2].iter().all(|retry| restored.client().run(retry).is_error("EXECUTED")));
+        let lines = ["GET foo", "GET bar", "LRANGE {bar}list 0 -1", "EXPIRETIME bar", "FCALL of_b 1 bar"];
         assert_eq!(
             lines.map(|line| restored.client().run(line).text()),
             ["1", "1", "x y", "4000000000", "2"]

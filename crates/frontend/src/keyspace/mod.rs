@@ -10,6 +10,7 @@ mod scan;
 
 pub use scan::{Cursor, Page, Scan};
 
+use crate::once_seal::Seal;
 use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_resp::Reply;
 use std::ffi::CStr;
@@ -29,6 +30,11 @@ pub trait Commands {
     /// command.
     fn module_value_bytes(&self, _database: u32, _key: &[u8], _samples: usize) -> Option<u64> {
         None
+    }
+
+    /// The cluster's key for the records of `RAFT.ONCE`.
+    fn seal(&self) -> Seal {
+        Seal::default()
     }
 
     /// Whether the server has ACL roles.

@@ -4,6 +4,7 @@ use crate::call::{Words, bulks, elements, first, malformed};
 use crate::metadata::GroupMetadata;
 use crate::records::Record;
 use redisraft_frontend::once;
+use redisraft_frontend::once_seal::Seal;
 use redisraft_frontend::slots::{Arrival, DATABASE, KEY, Map};
 use redisraft_net::client::CallError;
 use redisraft_resp::{Reply, key_slot};
@@ -18,6 +19,8 @@ pub struct Backlog {
     /// The first, the last and the step of the keys of each command that has fixed ones. Of any other command each word
     /// counts as a key. That can only cause needless copies.
     positions: BTreeMap<Vec<u8>, [i64; 3]>,
+    /// The source's key for its records of `RAFT.ONCE`.
+    seal: Seal,
     keys: BTreeSet<Vec<u8>>,
     bytes: usize,
     /// Encoded records that are yet to be put.
@@ -39,6 +42,7 @@ impl Backlog {
         };
         Backlog {
             positions: source.all(GroupMetadata::KEYS).filter_map(command).collect(),
+            seal: source.all(GroupMetadata::SEAL).find_map(Seal::decode).unwrap_or_default(),
             ..Backlog::default()
         }
     }
@@ -97,7 +101,7 @@ impl Backlog {
             (b"publish" | b"spublish" | b"script", ..) => {}
             (b"hset", [key, fields @ ..], 0) if once::KEYS.contains(&&key[..]) => {
                 for [field, record] in fields.as_chunks().0.iter().filter(|[field, _]| field != once::USAGE) {
-                    Record::Once { field, record }.encode(&mut self.records);
+                    Record::Once { field, record: &self.seal.open(field, record) }.encode(&mut self.records);
                 }
             }
             // The key comes from another database, in a restore.

@@ -118,6 +118,7 @@ pub fn check_dataset(server: &impl Commands, has_map: bool) -> Result<u64, Strin
 
 pub fn metadata(server: &mut impl GroupServer, context: &Context) -> GroupMetadata {
     let mut metadata = GroupMetadata::default();
+    metadata.add(GroupMetadata::SEAL, server.seal().encode());
     let members = context.status.members.iter().filter(|member| !member.node_role.is_witness);
     members.filter_map(|member| member.server).for_each(|it| metadata.add(GroupMetadata::SERVER, it));
     let ask =

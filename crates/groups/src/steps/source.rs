@@ -64,12 +64,12 @@ fn take_chunk(
             Ok([chunk.records, next_cursor(0, cursor), text(percent)].into_iter().chain(left).collect())
         }
         [part @ (b'1' | b'2'), b' ', cursor @ ..] => {
-            let (part, mut records) = (part - b'0', Vec::new());
+            let (part, mut records, seal) = (part - b'0', Vec::new(), server.seal());
             let hash = once::KEYS[usize::from(part) - 1];
             let (cursor, fields) =
                 Scan::Fields(hash).page(parse(cursor)?, PAGE_ITEMS, |words| server.call(0, words))?;
             for [field, record] in fields.as_chunks().0.iter().filter(|[field, _]| field != once::USAGE) {
-                Record::Once { field, record }.encode(&mut records);
+                Record::Once { field, record: &seal.open(field, record) }.encode(&mut records);
             }
             Ok(vec![records, next_cursor(part, cursor), text(100)])
         }
