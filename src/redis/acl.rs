@@ -6,9 +6,9 @@
 
 use crate::redis::sys::api::users::{self, User};
 use crate::redis::sys::api::{self, Ctx, OwnedStr, Str};
+use crate::redis::sys::internals::procedures;
 use redisraft_admin::past;
 use redisraft_config::saved_files::GRANTED;
-use redisraft_frontend::gateways::tap_rights::{self, has_rule};
 
 /// Gives every user the rights of [`GRANTED`].
 pub fn grant(ctx: &Ctx) {
@@ -79,7 +79,8 @@ pub fn refusal_in_any_database(ctx: &Ctx, command: &[&Str], is_group: bool) -> O
 /// The error for the user of this name, if it has `command` only by a category, which grants no view of the past.
 pub fn refusal_of_past(ctx: &Ctx, name: &[u8], command: &str) -> Option<String> {
     let user = User::named(OwnedStr::new(name))?;
-    if OwnedStr::with(&past::GRANT, |grant| user.may_run(ctx, grant)) {
+    let grant = if procedures::exists(b"acl") { &past::GRANT[..] } else { &past::GRANT_WITHOUT_ACL };
+    if OwnedStr::with(grant, |grant| user.may_run(ctx, grant)) {
         return None;
     }
     let description = ctx.call(&[&b"ACL"[..], b"GETUSER", name]).ok().map(|reply| reply.to_reply());
@@ -104,16 +105,9 @@ pub fn refusal_of_administrative(ctx: &Ctx, command: &[&Str]) -> Option<String> 
     let [name, subcommand] =
         [0, 1].map(|at| command.get(at).map_or(String::new(), |word| word.lossy().to_ascii_lowercase()));
     let rules = ctx.user_name().and_then(|user| ctx.call(&["ACL", "GETUSER", &user.lossy()]).ok());
-    let named = [format!("+{name}"), format!("+{name}|{subcommand}")];
-    match rules.is_some_and(|rules| named.iter().any(|rule| has_rule(&rules.to_reply(), rule))) {
+    let asked = format!("{name} {subcommand}");
+    match rules.is_some_and(|rules| past::selectors(&rules.to_reply()).any(|it| past::names(it, &asked))) {
         true => None,
         false => Some(refusal.replace("'replicaof'", &format!("'{name}'"))),
     }
-}
-
-/// Whether the module refuses `RAFT.TAP` to the user of this name, even if the server allows it.
-pub fn withholds_tap(ctx: &Ctx, name: &[u8]) -> bool {
-    let Some(user) = User::named(OwnedStr::new(name)) else { return false };
-    let may_join = OwnedStr::with(&tap_rights::JOIN, |command| user.may_run(ctx, command));
-    !tap_rights::may_tap(may_join, || Some(ctx.call(&[&b"ACL"[..], b"GETUSER", name]).ok()?.to_reply()))
 }

@@ -178,6 +178,7 @@ fn only_a_user_with_the_right_to_psync_gets_data() {
     for line in [
         "ACL SETUSER copier on >a +psync",
         "ACL SETUSER app on >b ~* +@all -psync",
+        "ACL SETUSER wide on >d ~* +@all -acl",
         "CONFIG SET requirepass c",
     ] {
         assert!(admin.run(line).is_ok());
@@ -187,6 +188,7 @@ fn only_a_user_with_the_right_to_psync_gets_data() {
         ("AUTH wrong", "WRONGPASS"),
         ("AUTH copier b", "WRONGPASS"),
         ("AUTH app b", "NOPERM"),
+        ("AUTH wide d", "NOPERM"),
     ] {
         let mut connection = Connection::open(port).unwrap();
         connection.run(login);

@@ -1,6 +1,6 @@
 //! A user without rights gets nothing but errors, also for the commands that the module answers in the server's place.
 
-use cluster::{Cluster, Connection, Options, Value, fetched_server, seconds, serial};
+use cluster::{Cluster, Connection, Options, Server, Setup, Value, fetched_server, seconds, serial};
 
 /// The server allows these to every user, or they end the connection.
 const FOR_EVERYBODY: [&str; 4] = ["auth", "hello", "quit", "reset"];
@@ -93,4 +93,45 @@ fn user_of_some_databases_neither_restores_nor_reads_all() {
             assert_eq!(!reply.is_error("NOPERM"), is_allowed, "{line} with {rules}: {reply}");
         }
     }
+}
+
+#[test]
+fn no_category_grants_a_command_that_leads_to_the_secret_the_users_or_the_log() {
+    let _serial = serial(seconds(60));
+    let cluster = Cluster::start(1);
+    let (mut administrator, mut user) = (cluster.connect(0), cluster.connect(0));
+    // Each call is refused for another reason once the right is there, and so reaches no other server.
+    let own = format!("127.0.0.1:{}", cluster.port(0));
+    for (line, rule) in [
+        ("RAFT.NODE INVITE", "+raft.node"),
+        ("RAFT.USERS PULL", "+raft.users"),
+        ("RAFT.TAP 1", "+raft.tap"),
+        ("RAFT.ACL PSYNC local -1", "+psync"),
+        (&format!("RAFT.CLUSTER JOIN {own}"), "+raft.cluster"),
+        (&format!("RAFT.CLUSTER RELOCATE {own}"), "+raft.cluster"),
+        (&format!("RAFT.GROUP RESUME {own}"), "+raft.group"),
+    ] {
+        assert!(administrator.run("ACL SETUSER ann reset on >secret ~* +@all -acl").is_ok());
+        assert!(user.run("AUTH ann secret").is_ok());
+        let reply = user.run(line);
+        assert!(reply.is_error("NOPERM") && reply.text().contains(rule), "{line}: {reply}");
+        assert!(administrator.run(&format!("ACL SETUSER ann ({rule})")).is_ok());
+        let reply = user.run(line);
+        assert!(!reply.is_error("NOPERM"), "{line} with {rule}: {reply}");
+    }
+    for line in [format!("RAFT.GROUP JOIN b {own}"), format!("RAFT.GROUP FORM a={own}")] {
+        assert!(administrator.run("ACL SETUSER ann clearselectors").is_ok());
+        assert!(user.run(&line).is_error("NOPERM"), "{line}");
+    }
+    assert!(!user.run("RAFT.NODE REMOVE 7").is_error("NOPERM"), "this gives nothing away");
+}
+
+#[test]
+fn node_joins_a_server_without_the_command_acl() {
+    let _serial = serial(seconds(60));
+    let [founder, joiner] =
+        [(); 2].map(|()| Server::start(Setup::with_module().server_arguments("--rename-command ACL ")));
+    assert!(founder.connect().run("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let reply = joiner.connect().run(&format!("RAFT.CLUSTER JOIN {}", founder.address()));
+    assert!(reply.is_ok(), "{reply}");
 }

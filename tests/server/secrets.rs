@@ -92,18 +92,19 @@ fn password_in_a_refused_transaction_is_neither_echoed_nor_logged() {
 }
 
 #[test]
-fn only_a_user_that_may_join_or_is_explicitly_granted_raft_tap_may_be_a_gateway() {
+fn only_a_user_that_may_grant_rights_or_is_explicitly_granted_raft_tap_may_be_a_gateway() {
     const TAP: &str = "RAFT.TAP 1 0 0 0 0 0 60000000 1 0 0 0";
     let _serial = serial(seconds(120));
     let cluster = one_member();
     let (mut admin, mut earlier) = (cluster.connect(0), cluster.connect(0));
     for (rules, is_allowed) in [
         ("+@all", true),
-        ("+@all -raft.node", false),
+        ("+@all -acl", false),
+        ("+@all -acl -raft.node", false),
         ("-@all +raft.tap", true),
-        ("+@all -raft.node +raft.node|remove", false),
-        ("-@all +@admin -raft.node", false),
-        ("+@all -raft.node (+raft.tap)", true),
+        ("+@all -acl -raft.node +raft.node|remove", false),
+        ("-@all +@admin -acl -raft.node", false),
+        ("+@all -acl -raft.node (+raft.tap)", true),
         ("+@all -raft.tap", false),
     ] {
         assert!(admin.run(&format!("ACL SETUSER ann reset on >a {rules}")).is_ok());

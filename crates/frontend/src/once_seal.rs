@@ -106,7 +106,8 @@ impl Sweep {
         }
         let Some((database, hash)) = self.left.pop() else { return Ok(()) };
         let cursor = std::mem::take(&mut self.cursor);
-        let (next, page) = Scan::Fields(hash).page(cursor, PAGE_ITEMS, |words| server.call(database, words))?;
+        let (next, page) =
+            Scan::Fields(hash).page(cursor, PAGE_ITEMS, |words| server.call(database, words))?;
         for [field, record] in page.as_chunks().0 {
             if let Cow::Owned(sealed) = seal.close(field, record) {
                 server.write(database, Maxmemory::Ignored, &[b"HSET", hash, field, &sealed])?;

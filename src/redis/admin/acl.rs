@@ -89,7 +89,7 @@ fn set_guarded(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 
 /// `RAFT.ACL PSYNC local|remote -1|confirm`: `raft.replication-port` asks as a replica's user whether that may replicate.
 fn check_replica(ctx: &Ctx, state: &'static Admin, command: &[&Str], is_local: bool) -> Done {
-    match acl::refusal(ctx, command) {
+    match acl::refusal(ctx, command).or_else(|| acl::refusal_of_past_to_caller(ctx, "PSYNC")) {
         _ if !is_local && protected_mode::is_protected(ctx) => {
             ctx.reply_error("DENIED protected-mode refuses other machines: set a password (requirepass)")
         }

@@ -11,7 +11,6 @@ use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, Done, OwnedStr, Str};
 use redisraft_admin::changes;
 use redisraft_frontend::gateways::audience::{Audience, Member};
-use redisraft_frontend::gateways::tap_rights;
 use redisraft_model::bridge::changes::{Call, ChangesOutcome};
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft_model::replies::errors::LOADING;
@@ -39,7 +38,7 @@ impl Reader for Administrator {
     }
 }
 
-/// `RAFT.TAP` has rules of its own.
+/// The answer to `RAFT.TAP` is checked by [`send_response`].
 fn refusal_of_changes(ctx: &Ctx, words: &[&Str]) -> Option<String> {
     words[0].is("RAFT.CHANGES").then(|| acl::refusal_of_past_to_caller(ctx, "RAFT.CHANGES")).flatten()
 }
@@ -56,8 +55,10 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 
 pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     // Only a client's first call is checked here. Later calls are checked when they are answered.
-    if !state.serving.readers.has_called(ctx.client_id()) && withholds_tap(ctx) {
-        return ctx.reply_error(tap_rights::REFUSAL);
+    if !state.serving.readers.has_called(ctx.client_id())
+        && let Some(refusal) = refusal_of_tap(ctx)
+    {
+        return ctx.reply_error(&refusal);
     }
     let mut arguments = Vec::from_iter(words[1..].iter().map(|word| word.bytes()));
     if let Some(presented) = arguments.last().and_then(|word| Presented::decode(word)) {
@@ -85,8 +86,8 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
 }
 
 fn set_classes(ctx: &Ctx, state: &'static Admin, request: &tap::SetClasses) -> Done {
-    if withholds_tap(ctx) {
-        return ctx.reply_error(tap_rights::REFUSAL);
+    if let Some(refusal) = refusal_of_tap(ctx) {
+        return ctx.reply_error(&refusal);
     }
     let user = request.checked_rights.as_ref().map(|rights| &rights.user[..]);
     let may_set = |user: User| OwnedStr::with(&request.command(), |words| user.may_run(ctx, words));
@@ -130,16 +131,16 @@ fn ask(ctx: &Ctx, state: &'static Admin, words: &[&Str], request: impl FnOnce(Ca
     Done
 }
 
-fn withholds_tap(ctx: &Ctx) -> bool {
-    ctx.user_name().is_some_and(|name| acl::withholds_tap(ctx, name.bytes()))
+fn refusal_of_tap(ctx: &Ctx) -> Option<String> {
+    acl::refusal_of_past_to_caller(ctx, "RAFT.TAP")
 }
 
 /// Sends the answer, with the description of this server, which only the main thread knows. A witness has no map of
 /// slots, so it sends no description.
 fn send_response(ctx: &Ctx, admin: &Admin, words: &[&Str], response: &[u8], is_group: bool) -> Done {
     let state = admin.serving;
-    if withholds_tap(ctx) {
-        return ctx.reply_error(tap_rights::REFUSAL);
+    if let Some(refusal) = refusal_of_tap(ctx) {
+        return ctx.reply_error(&refusal);
     }
     let Some(mut response) = tickets::screen(ctx, admin, response) else {
         return send(ctx, state, words, &ChangesOutcome::NoNode, is_group);

@@ -1,5 +1,6 @@
 //! Joins `frontend/shared_config/gossip.rs` and `spreading.rs` to this group's log, and to the calls of other groups.
 
+use crate::redis::acl;
 use crate::redis::admin::{Admin, logins, replies, requests};
 use crate::redis::clients::long_replies;
 use crate::redis::config::module_settings;
@@ -118,8 +119,11 @@ pub fn spread(state: &'static Admin, request_id: RequestId, edit: &Edit, since: 
 pub fn users_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     let (arguments, leads) =
         (Vec::from_iter(words[1..].iter().map(|word| word.bytes())), state.serving.gate.is_open());
-    let served = gossip::serve(state.sharing.local().state(), map(state).as_deref(), leads, &arguments);
     (4..words.len()).for_each(|position| ctx.redact(position));
+    if let Some(refusal) = acl::refusal_of_past_to_caller(ctx, "RAFT.USERS") {
+        return ctx.reply_error(&refusal);
+    }
+    let served = gossip::serve(state.sharing.local().state(), map(state).as_deref(), leads, &arguments);
     match served {
         Err(error) => ctx.reply_error(&error),
         Ok(Served::Status(word)) => ctx.reply_status(word),

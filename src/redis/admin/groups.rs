@@ -62,7 +62,12 @@ pub fn arguments<'w>(words: &[&'w Str]) -> Vec<&'w [u8]> {
 }
 
 pub fn group_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
-    answer(ctx, state, GroupRequest::of_group(&arguments(words)), replies::plain)
+    let request = GroupRequest::of_group(&arguments(words));
+    let sending = request.as_ref().ok().and_then(GroupRequest::name_if_it_sends_password);
+    match sending.and_then(|name| acl::refusal_of_past_to_caller(ctx, name)) {
+        Some(refusal) => ctx.reply_error(&refusal),
+        None => answer(ctx, state, request, replies::plain),
+    }
 }
 
 /// `words` follow `RAFT.SLOTS`.

@@ -1,6 +1,7 @@
 //! The administrative commands `RAFT.CLUSTER`, `RAFT.NODE` and `RAFT.TRANSFER_LEADER`.
 
 use super::requests::{GRACE_MS, LONG_MS, SUBSCRIBED};
+use crate::redis::acl;
 use crate::redis::admin::{
     Admin, cluster_takeover, existing_data, founding, init_from, relocation, replies, requests, rights,
 };
@@ -8,6 +9,7 @@ use crate::redis::config::module_settings;
 use crate::redis::sys::api::{self, Ctx, Done, Str, info};
 use redisraft_admin::founding::{Beginning, Host, check_init, check_init_from, check_join};
 use redisraft_admin::membership::{Addition, Init, Invitation, Join, Refusal, for_leader};
+use redisraft_admin::past::INVITE;
 use redisraft_admin::relocation::NO_MEMBER;
 use redisraft_frontend::shared_config::rights::Act;
 use redisraft_frontend::slots;
@@ -33,6 +35,11 @@ fn with_subcommand(ctx: &Ctx, words: &[&Str], run: impl FnOnce(&str, &[String]) 
     }
 }
 
+/// Refuses a subcommand that the caller has only by a category.
+fn check_named(ctx: &Ctx, command: &str) -> Result<(), Refusal> {
+    acl::refusal_of_past_to_caller(ctx, command).map_or(Ok(()), |refusal| Err(Refusal::Error(refusal)))
+}
+
 pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     with_subcommand(ctx, words, |word, arguments| match word.to_ascii_lowercase().as_str() {
         "init" => match arguments.iter().position(|word| word.eq_ignore_ascii_case("from")) {
@@ -45,7 +52,10 @@ pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
             None if arguments.len() > 2 => Err(Refusal::Arity),
             None => init_cluster(ctx, state, Init::parse(arguments)?),
         },
-        "join" => join_cluster(ctx, state, Join::parse(arguments)?),
+        "join" => {
+            check_named(ctx, "RAFT.CLUSTER JOIN")?;
+            join_cluster(ctx, state, Join::parse(arguments)?)
+        }
         "takeover" => Ok(cluster_takeover::step(ctx, state, arguments)?),
         "acknowledge" => match arguments {
             [word] => {
@@ -55,7 +65,10 @@ pub fn cluster_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
             }
             _ => Err(Refusal::Arity),
         },
-        "relocate" => relocation::relocate(ctx, state, arguments),
+        "relocate" => {
+            check_named(ctx, "RAFT.CLUSTER RELOCATE")?;
+            relocation::relocate(ctx, state, arguments)
+        }
         _ => Err(format!(
             "unknown subcommand '{}': RAFT.CLUSTER takes INIT, JOIN, RELOCATE or ACKNOWLEDGE",
             echo(word)
@@ -179,7 +192,10 @@ impl Host for Candidate<'_> {
 pub fn node_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     with_subcommand(ctx, words, |word, arguments| match word.to_ascii_lowercase().as_str() {
         "add" => add_node(ctx, state, None, arguments),
-        "invite" => add_node(ctx, state, Some(invitation(ctx, state)), arguments),
+        "invite" => {
+            check_named(ctx, INVITE)?;
+            add_node(ctx, state, Some(invitation(ctx, state)), arguments)
+        }
         "standing" => Ok(ctx.reply_bulk(state.seeds.standing(ctx, state).encode().as_bytes())),
         "location" => {
             let location = Location::of(&state.serving.bridge.status()).ok_or(NO_MEMBER)?;

@@ -69,7 +69,8 @@ pub fn ticket_command(ctx: &Ctx, state: &'static Admin) -> Done {
 
 fn may_tap(ctx: &Ctx, user: &[u8]) -> bool {
     let may_run = |user: User| OwnedStr::with(&[tap::COMMAND], |words| user.may_run(ctx, words));
-    User::named(OwnedStr::new(user)).is_some_and(may_run) && !acl::withholds_tap(ctx, user)
+    User::named(OwnedStr::new(user)).is_some_and(may_run)
+        && acl::refusal_of_past(ctx, user, "RAFT.TAP").is_none()
 }
 
 /// `RAFT.FORWARD "raft tickets" <user> <database> <pair> ..`: see `net/forwarding/proof.rs`.

@@ -116,7 +116,9 @@ pub fn of_local(admin: &'static Admin, command: &Filtered, fact: local::Fact) ->
         local::Fact::IsPlain => topology::looks(state, command.sender_id()).is_plain,
         local::Fact::CountsSubscribers => registry::coverage(state, None) != Coverage::Own,
         local::Fact::ThreadsFindKeys => server_settings::threads_find_keys(),
-        local::Fact::WithholdsTap => acl::withholds_tap(state.context, command.word(2).unwrap_or_default()),
+        local::Fact::WithholdsTap => {
+            acl::refusal_of_past(state.context, command.word(2).unwrap_or_default(), "RAFT.TAP").is_some()
+        }
         local::Fact::WaitsElsewhere(client) => state.forwarding.may_wait_for_key(client),
         local::Fact::WasServed(client) => state.blocking.was_served(client),
     }

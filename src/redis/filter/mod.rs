@@ -30,7 +30,7 @@
 //! | of a client beyond `maxclients`, unless it is a probe | `RAFT.FULL ..`: see `frontend/clients/reserved_connections.rs` |
 //! | a login at a gateway | the same with an alias for its password, or `RAFT.FULL ..`, which asks a member: see `frontend/gateways/logins.rs` |
 //! | on a gateway: `SHUTDOWN SAVE` | `SHUTDOWN NOSAVE` |
-//! | `ACL DRYRUN <user> RAFT.TAP`, if the module would refuse that | the same for `RAFT.NODE` |
+//! | `ACL DRYRUN <user> RAFT.TAP`, if the module would refuse that | the same for `ACL SETUSER` |
 //! | of a client whose login has ended | a name that the server refuses: see `frontend/shared_config/logins.rs` |
 //! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
 //! | the same in a script or another module | `RAFT.CHECKED ..`, by [`see_all`] |

@@ -5,12 +5,12 @@ use crate::redis::admin::gateway_logins;
 use crate::redis::clients::{Serving, listeners};
 use crate::redis::sys::api::{OwnedStr, client_list};
 use crate::redis::sys::callbacks::filter::Filtered;
+use redisraft_admin::past;
 use redisraft_config::saved_files::GRANTED;
 use redisraft_frontend::command_table::Class;
 use redisraft_frontend::dispatch::Verdict;
 use redisraft_frontend::dispatch::local::{self, Rewrite};
 use redisraft_frontend::dispatch::refusals::{FOLLOWS_PAUSE, denial};
-use redisraft_frontend::gateways::tap_rights;
 use redisraft_frontend::once;
 use redisraft_frontend::shared_config::IN_TRANSACTION;
 use redisraft_frontend::shared_config::logins::Attempt;
@@ -62,7 +62,10 @@ fn rewrite_local(filter: &Filter, command: &mut Filtered, class: Class) -> bool 
         local::rewrite(class, |at| command.word(at), |fact| facts::of_local(filter.admin, command, fact));
     match rewrite {
         Some(Rewrite::Wraps(IN_TRANSACTION)) => make_unknown(command, IN_TRANSACTION),
-        Some(Rewrite::TriesJoin) => command.replace(3, &OwnedStr::new(tap_rights::JOIN[0])),
+        Some(Rewrite::TriesGrant) => {
+            (3..command.count()).rev().for_each(|position| command.delete(position));
+            past::GRANT.iter().for_each(|word| command.insert(command.count(), &OwnedStr::new(word)))
+        }
         Some(Rewrite::Wraps(wrapper)) => command.insert(0, &OwnedStr::new(wrapper)),
         Some(Rewrite::GrantsWrappers) => {
             GRANTED.iter().for_each(|rule| command.insert(command.count(), &OwnedStr::new(rule)))

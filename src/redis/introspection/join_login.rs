@@ -1,10 +1,11 @@
 //! Runs the check of `frontend/shared_config/join_login.rs`, and lists its result among the node's hazards.
 
+use crate::redis::acl;
 use crate::redis::admin::Admin;
 use crate::redis::config::module_settings;
 use crate::redis::sys::api::users::User;
 use crate::redis::sys::api::{Ctx, OwnedStr};
-use redisraft_frontend::gateways::tap_rights::JOIN;
+use redisraft_admin::past::INVITE;
 use redisraft_frontend::shared_config::join_login::{Account, restart_risk};
 use redisraft_model::bridge::findings::RestartRisk;
 use redisraft_model::settings::Settings;
@@ -48,9 +49,11 @@ impl JoinLogin {
             let (user, password) = credentials.unzip();
             let user = user.unwrap_or_else(|| "default".into());
             let rules = state.sharing.rules_of(user.as_bytes());
-            let account = User::named(OwnedStr::new(&user)).map(|user| Account {
+            let account = User::named(OwnedStr::new(&user)).map(|found| Account {
                 rules: rules.as_deref(),
-                may_join: OwnedStr::with(&JOIN, |command| user.may_run(ctx, command)),
+                may_join: OwnedStr::with(&Vec::from_iter(INVITE.split(' ')), |words| {
+                    found.may_run(ctx, words)
+                }) && acl::refusal_of_past(ctx, user.as_bytes(), INVITE).is_none(),
             });
             restart_risk(&user, password.as_deref(), &settings.cluster_password_file, account)
         };

@@ -50,9 +50,8 @@ pub enum Rewrite {
     /// `CLIENT UNBLOCK` names no client. One that was served stays blocked until the turn ends, so the server would send it
     /// an error after its reply.
     UnblocksNobody,
-    /// `ACL DRYRUN <user> RAFT.TAP` is run for `RAFT.NODE` instead, the right that the user lacks: see
-    /// `frontend/gateways/tap_rights.rs`.
-    TriesJoin,
+    /// `ACL DRYRUN <user> RAFT.TAP` is run for `ACL SETUSER` instead, the right that the user lacks: see `admin/past.rs`.
+    TriesGrant,
 }
 
 /// `word` returns a word by its position. Returns `None` if the command stays as it is.
@@ -135,7 +134,7 @@ fn amendment<'w>(word: impl Fn(usize) -> Option<&'w [u8]>, is: impl Fn(Fact) -> 
         let asked: Vec<&[u8]> = (2..).map_while(&word).collect();
         once::inner(&asked, |word| word).map(|_| Rewrite::UnwrapsOnce)
     } else if has("acl", "dryrun") && matches(word(3), "raft.tap") {
-        is(Fact::WithholdsTap).then_some(Rewrite::TriesJoin)
+        is(Fact::WithholdsTap).then_some(Rewrite::TriesGrant)
     } else if has("client", "unblock") {
         word(2).and_then(number).filter(|id| is(Fact::WasServed(*id))).map(|_| Rewrite::UnblocksNobody)
     } else {

@@ -1,14 +1,13 @@
 //! Recognizes the commands to which a gateway's own server would give a wrong or partial answer.
 //!
 //! A gateway looks like a plain master. But its own dataset is empty, it does not know the cluster's passwords
-//! (`logins.rs`), and it reaches only one group. `tickets.rs`, `audience.rs` and `tap_rights.rs` are a member's side.
+//! (`logins.rs`), and it reaches only one group. `tickets.rs` and `audience.rs` are a member's side.
 
 pub mod audience;
 pub mod logins;
 pub mod member_settings;
 pub mod notified;
 pub mod recorder;
-pub mod tap_rights;
 pub mod tickets;
 
 use crate::command_table::{Class, Known, Step};

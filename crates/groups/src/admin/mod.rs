@@ -146,6 +146,16 @@ fn split<'w>(words: &'w [&'w [u8]]) -> (Vec<u8>, Arguments<'w>) {
 }
 
 impl GroupRequest {
+    /// The command's name, if it logs in at addresses that its caller has chosen.
+    pub fn name_if_it_sends_password(&self) -> Option<&'static str> {
+        match self {
+            GroupRequest::Form(_) => Some("RAFT.GROUP FORM"),
+            GroupRequest::AdminCommand(AdminCommand::Join { .. }) => Some("RAFT.GROUP JOIN"),
+            GroupRequest::AdminCommand(AdminCommand::Resume { .. }) => Some("RAFT.GROUP RESUME"),
+            _ => None,
+        }
+    }
+
     /// `words` follow `RAFT.GROUP`.
     pub fn of_group(words: &[&[u8]]) -> Result<GroupRequest, String> {
         let (subcommand, mut rest) = split(words);
