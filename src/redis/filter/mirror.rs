@@ -154,11 +154,13 @@ fn note_listener(state: &'static Serving, command: &Filtered) {
     }
 }
 
-/// Tells the gate of a plain message: one that a client has sent, and that the server publishes at once or refuses.
+/// Tells the gate of a plain message: one that a client of this server has sent, and that the server publishes at once or
+/// refuses. A forwarded message is not plain, because its node sends it again if it is not committed.
 fn note_message(state: &'static Serving, command: &Filtered) {
+    let is_direct = |id| state.clients.get(id).transaction.is_none() && !state.forwarding.nodes.has(id);
     let is_plain = state.gate.is_open()
         && !state.is_in_command()
-        && command.proven_sender().is_some_and(|client| state.clients.get(client.id()).transaction.is_none());
+        && command.proven_sender().is_some_and(|client| is_direct(client.id()));
     exemptions::message(|at| command.word(at)).filter(|_| is_plain).into_iter().for_each(gate::vouch_for);
 }
 

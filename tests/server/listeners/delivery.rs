@@ -45,7 +45,9 @@ fn only_a_plain_publish_at_the_leader_is_answered_before_its_commit() {
     let mut at_leader = listen(cluster.port(0), &["SUBSCRIBE news"]);
     cluster.stall_commits(&cluster.ids(), 0);
     forwarded.send(&["PUBLISH", "news", "forwarded"]).unwrap();
-    assert_eq!(next_message(&mut at_leader), "forwarded");
+    wait_for("the leader to execute it", PATIENCE, || {
+        cluster.connect(0).run("INFO commandstats").text().contains("cmdstat_publish:calls=2,")
+    });
     assert_eq!(cluster.connect(0).run("PUBLISH news plain").integer(), 1);
     queued.send(&["EXEC"]).unwrap();
     let early = [&mut forwarded, &mut queued].map(|publisher| {
@@ -58,7 +60,31 @@ fn only_a_plain_publish_at_the_leader_is_answered_before_its_commit() {
         publisher.set_timeout(PATIENCE).unwrap();
         assert_eq!(publisher.receive().unwrap().text(), "1");
     }
-    assert_eq!([(); 3].map(|()| next_message(&mut subscriber)), ["forwarded", "plain", "queued"]);
+    for subscriber in [&mut subscriber, &mut at_leader] {
+        assert_eq!([(); 3].map(|()| next_message(subscriber)), ["forwarded", "plain", "queued"]);
+    }
+}
+
+#[test]
+fn subscriber_of_a_leader_that_is_cut_off_gets_no_forwarded_message_twice() {
+    let _serial = serial(seconds(180));
+    let cluster = start(3, &["leader-wait-ms=60000"]);
+    let mut subscriber = listen(cluster.port(0), &["SUBSCRIBE news"]);
+    let mut publisher = listen(cluster.port(1), &["PUBLISH other first"]);
+    cluster.isolate(&cluster.ids(), 0, Fault::Cut);
+    publisher.send(&["PUBLISH", "news", "once"]).unwrap();
+    wait_for("the leader to execute it", PATIENCE, || {
+        cluster.connect(0).run("INFO commandstats").text().contains("cmdstat_publish:calls=2,")
+    });
+    (0..3)
+        .for_each(|node| assert!(cluster.connect(node).run("CONFIG SET raft.election-timeout 1500").is_ok()));
+    assert!(!publisher.receive().unwrap().is_error(""));
+    cluster.proxy().heal_all();
+    assert!(!publisher.run("PUBLISH news last").is_error(""));
+    // The subscriber may be disconnected instead.
+    let messages = std::iter::from_fn(|| Some(subscriber.receive().ok()?.array().last()?.text()));
+    let heard = Vec::from_iter(messages.take_while(|message| message != "last"));
+    assert!(heard.len() <= 1, "{heard:?}");
 }
 
 #[test]
