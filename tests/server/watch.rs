@@ -119,6 +119,27 @@ fn a_watch_ends_at_its_timeout_while_the_leader_keeps_changing() {
 }
 
 #[test]
+fn a_watch_without_a_leader_ends_at_its_timeout() {
+    let _serial = serial(seconds(120));
+    let (mut cluster, gateway) = with_gateway(3);
+    let index = end(&mut cluster.connect(0));
+    assert!(cluster.connect(0).run("CONFIG SET raft.leader-wait-ms 3600000").is_ok());
+    wait_for("the gateway to take the setting", PATIENCE, || {
+        gateway.connect().run("CONFIG GET raft.leader-wait-ms").array()[1].text() == "3600000"
+    });
+    let line = format!("RAFT.WATCH * {index} BLOCK 200");
+    // First a leader that steps down, and then the same node as a follower that has started anew.
+    assert!(cluster.connect(0).run("CONFIG SET raft.election-timeout 1500").is_ok());
+    (1..3).for_each(|node| cluster.kill(node));
+    wait_for("the leader to step down", PATIENCE, || cluster.field(0, "raft_role") != "leader");
+    assert_error(cluster.connect(0).run(&line), "CLUSTERDOWN");
+    assert_error(gateway.connect().run(&line), "CLUSTERDOWN");
+    cluster.kill(0);
+    cluster.restart(0);
+    wait_for("the node", PATIENCE, || cluster.connect(0).run(&line).is_error("CLUSTERDOWN"));
+}
+
+#[test]
 fn each_node_and_gateway_gives_the_changes_of_the_matching_keys_with_their_causes() {
     let _serial = serial(seconds(180));
     let (cluster, gateway) = with_gateway(2);

@@ -289,6 +289,8 @@ fn elsewhere(
             lone_multi::answer(ctx, state, moved(0, address))
         }
         Elsewhere::DeniedMulti => transactions::begin(ctx, state, command), // which sends the error
+        Elsewhere::Wait if known.step == Step::WatchLog => watchers::wait_for_leader(ctx, state, command)
+            .map_or_else(|reason| ctx.reply_error(reason), |()| Done),
         Elsewhere::Wait => match wait::begin(ctx, state, wait::again(state)) {
             Ok(()) => {
                 take_refusal_back();

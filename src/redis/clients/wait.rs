@@ -56,10 +56,20 @@ pub fn begin(
     state: &'static Serving,
     again: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
 ) -> Result<(), &'static str> {
+    begin_within(ctx, state, Duration::MAX, again)
+}
+
+/// As [`begin`], for a command that must end after `most`.
+pub fn begin_within(
+    ctx: &Ctx,
+    state: &'static Serving,
+    most: Duration,
+    again: impl FnOnce(&Ctx, &[&Str]) -> Done + 'static,
+) -> Result<(), &'static str> {
     if state.is_loading(ctx) {
         return Err(LOADING);
     }
-    block(ctx, state, Box::new(again), None).ok_or(NO_LEADER)
+    block(ctx, state, Box::new(again), None, most).ok_or(NO_LEADER)
 }
 
 /// Blocks the client for `leader-wait-ms`, and calls `again` when the fence around `slot` or the leadership has ended.
@@ -74,15 +84,15 @@ pub fn at_fence(
     if let Some(error) = ctx.can_block().then(turn_away).flatten() {
         return ctx.reply_error(&error);
     }
-    match block(ctx, state, Box::new(again), Some(slot)) {
+    match block(ctx, state, Box::new(again), Some(slot), Duration::MAX) {
         Some(()) => Done,
         None => ctx.reply_error(&errors::fenced(slot)),
     }
 }
 
-fn block(ctx: &Ctx, state: &'static Serving, again: Again, slot: Option<u16>) -> Option<()> {
-    let timeout_ms = module_settings::current().leader_wait_ms;
-    let blocked = (timeout_ms > 0).then(|| Blocked::new(ctx)).flatten()?;
+fn block(ctx: &Ctx, state: &'static Serving, again: Again, slot: Option<u16>, most: Duration) -> Option<()> {
+    let timeout = Duration::from_millis(module_settings::current().leader_wait_ms).min(most);
+    let blocked = (!timeout.is_zero()).then(|| Blocked::new(ctx)).flatten()?;
     let client = ctx.client_id();
     state.forwarding.nodes.park(&mut forwarding::host(state), client, &[]);
     let again = Box::new(move |ctx: &Ctx, words: &[&Str]| {
@@ -90,7 +100,7 @@ fn block(ctx: &Ctx, state: &'static Serving, again: Again, slot: Option<u16>) ->
         again(ctx, words)
     });
     state.waiters.0.borrow_mut().insert(blocked, (again, slot));
-    timers::after(ctx, Duration::from_millis(timeout_ms), move |_| {
+    timers::after(ctx, timeout, move |_| {
         let waiter = state.waiters.0.borrow_mut().remove(&blocked);
         if waiter.is_some() {
             state.forwarding.nodes.unpark(&mut forwarding::host(state), client);

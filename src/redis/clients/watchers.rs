@@ -99,16 +99,30 @@ impl Reader for Watcher {
     fn interrupt(&self, blocked: Blocked) {
         let state = self.state;
         let remaining = Duration::from_micros(self.watch.question(clock::now_us()).block_us);
-        self.wake(blocked, move |ctx, words| {
-            // The words begin with `RAFT`.
-            let command = Vec::from_iter(words[1..].iter().map(|word| word.bytes()));
-            let timeout = Timeout::of(&state.table.borrow(), &command);
-            let rest = timeout.map(|it| (it.position + 1, OwnedStr::new(it.word_for(remaining))));
-            let mut words = words.to_vec();
-            if let Some((position, word)) = &rest {
-                words[*position] = word;
-            }
-            wait::again(state)(ctx, &words)
-        });
+        self.wake(blocked, move |ctx, words| start_over(ctx, state, words, remaining));
     }
+}
+
+fn timeout_of(state: &Serving, command: &[&Str]) -> Option<Timeout> {
+    Timeout::of(&state.table.borrow(), &Vec::from_iter(command.iter().map(|word| word.bytes())))
+}
+
+/// Runs the command again with the time that it has left. `words` begin with `RAFT`.
+fn start_over(ctx: &Ctx, state: &'static Serving, words: &[&Str], remaining: Duration) -> Done {
+    let rest =
+        timeout_of(state, &words[1..]).map(|it| (it.position + 1, OwnedStr::new(it.word_for(remaining))));
+    let mut words = words.to_vec();
+    if let Some((position, word)) = &rest {
+        words[*position] = word;
+    }
+    wait::again(state)(ctx, &words)
+}
+
+/// As [`wait::begin`], at a server that cannot answer from its log. The wait counts against the command's `BLOCK`.
+pub fn wait_for_leader(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Result<(), &'static str> {
+    let (most, began_us) =
+        (timeout_of(state, command).map_or(Duration::MAX, |it| it.length), clock::now_us());
+    wait::begin_within(ctx, state, most, move |ctx, words| {
+        start_over(ctx, state, words, most.saturating_sub(Duration::from_micros(clock::now_us() - began_us)))
+    })
 }

@@ -230,7 +230,9 @@ impl Readers {
     ) -> Result<Option<(Call, ChangesOutcome)>, Fatal> {
         let (waiting, erased) = (self.active.get_mut(&client).expect("it is active"), self.places.erased);
         let since_us = waiting.hindered_since_us.take().unwrap_or(view.now_us);
-        let late_us = since_us + view.leader_wait_ms.max(MIN_WAIT_MS) * 1000;
+        // While a leader is heard, its confirmation is on the way, and may take longer than a short `BLOCK`.
+        let most_us = if view.hears_leader { u64::MAX } else { waiting.reads_until_us() };
+        let late_us = most_us.min(since_us + view.leader_wait_ms.max(MIN_WAIT_MS) * 1000);
         let due_us = match waiting.advance(view, &mut self.findings, erased, work)? {
             Progress::Until(due_us) => {
                 if let Some(berth) = waiting.berth(view, &self.front, erased) {
@@ -266,7 +268,8 @@ impl Waiting {
         self.called_us.saturating_add(self.question.block_us.min(most_us))
     }
 
-    /// When a watcher's call ends even if it has entries left to read. One without `BLOCK` reads them all.
+    /// When a call ends that has no leader, and a watcher's call that has entries left to read. One without `BLOCK`
+    /// reads them all.
     fn reads_until_us(&self) -> u64 {
         match self.question.block_us {
             0 => u64::MAX,

@@ -10,7 +10,7 @@ use super::selections;
 use super::sharing::Kind;
 use super::transaction::{Destination, Verb};
 use super::wait::{Interruption, Wait};
-use crate::command_table::Class;
+use crate::command_table::{Class, Step};
 use crate::dispatch::unblock::Reason;
 use crate::forwarding::command::{Encoder, SPOILER, encode, may_write};
 use crate::forwarding::host::{Call, Disconnect, Effect, Fact, Handles, Host, is_on};
@@ -297,7 +297,7 @@ impl<H: Handles> Client<H> {
         selections.into_iter().for_each(|selections| bookkeeping.set_selections(selections));
         bookkeeping.accept(host, self.id, matches!(place, ReplyPlace::Reserved(_)));
         if verb == Verb::Block {
-            *bookkeeping.wait_mut() = Wait::new(host.timeout(&words));
+            *bookkeeping.wait_mut() = Wait::new(host.timeout(&words), call.known.step == Step::WatchLog);
         }
         let may_write =
             verb == Verb::Exec || !self.pipeline.transaction.is_queuing() && may_write(words[0], class);
@@ -340,6 +340,14 @@ impl<H: Handles> Client<H> {
     /// Whether the first command is a blocking one whose timeout is over.
     pub fn is_overdue(&self, now: Duration) -> bool {
         self.pipeline.first().and_then(|first| first.bookkeeping.wait()).is_some_and(|it| it.is_overdue(now))
+    }
+
+    /// Whether the first command is a `RAFT.WATCH` whose timeout is over.
+    pub fn is_overdue_watcher(&self, now: Duration) -> bool {
+        self.pipeline
+            .first()
+            .and_then(|first| first.bookkeeping.wait())
+            .is_some_and(|it| it.is_overdue_watcher(now))
     }
 
     /// Answers the first command with its [`Client::early_reply`].

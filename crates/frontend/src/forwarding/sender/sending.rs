@@ -194,7 +194,7 @@ impl<H: Handles> Sender<H> {
                 }
                 // A removed node will hear of no leader.
                 _ if client.attempts.is_over(self.leadership.note(target, now), now)
-                    || target.is_none() && host.is(Fact::IsRemoved)
+                    || target.is_none() && (host.is(Fact::IsRemoved) || client.is_overdue_watcher(now))
                     || awaits_login && !client.attempts.may_await_login(now) =>
                 {
                     client.check_presence(host)?;

@@ -5,6 +5,7 @@
 //! * This node answers nil itself only if a leader has noted that the command found nothing, and no attempt can still
 //!   have an effect. Without the note the keys may have had an element all along. Such a command waits for a leader as
 //!   any other does, and is then tried for a moment.
+//! * `RAFT.WATCH` has no nil. Without a leader it is refused at its deadline.
 
 use super::attempts::MIN_PAUSE;
 use crate::dispatch::timeouts::Timeout;
@@ -25,6 +26,7 @@ pub struct Wait {
     timeout: Option<Timeout>,
     /// Set when the client's earlier commands are answered, because a plain server begins the wait only then.
     deadline: Option<Duration>,
+    is_watcher: bool,
     has_found_nothing: bool,
     /// The command was sent after its deadline.
     has_had_last_try: bool,
@@ -32,8 +34,8 @@ pub struct Wait {
 }
 
 impl Wait {
-    pub fn new(timeout: Option<Timeout>) -> Wait {
-        Wait { timeout, ..Wait::default() }
+    pub fn new(timeout: Option<Timeout>, is_watcher: bool) -> Wait {
+        Wait { timeout, is_watcher, ..Wait::default() }
     }
 
     /// The command is the first of its pipeline.
@@ -67,6 +69,10 @@ impl Wait {
 
     pub fn is_overdue(&self, now: Duration) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    pub fn is_overdue_watcher(&self, now: Duration) -> bool {
+        self.is_watcher && self.is_overdue(now)
     }
 
     /// A known leader gets a last try, because it may have entries that the next `XREAD` with `$` would skip.

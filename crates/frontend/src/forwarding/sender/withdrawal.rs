@@ -129,8 +129,8 @@ impl<H: Handles> Sender<H> {
 
     /// Withdraws the commands that should have ended at a leader which is gone. A vanished host closes no connection.
     ///
-    /// A read that cannot get nil, such as `RAFT.WATCH`, then waits for a leader like any other command. The outcome of a
-    /// pop is unknown, so its client is disconnected, and no sooner than if the leader had crashed.
+    /// A read that cannot get nil then waits for a leader like any other command, unless it is `RAFT.WATCH`. The
+    /// outcome of a pop is unknown, so its client is disconnected, and no sooner than if the leader had crashed.
     pub(super) fn withdraw_overdue(&mut self, host: &mut impl Host<H>, now: Duration) {
         let Some(missing_since) = self.leadership.missing_since().filter(|_| self.has_clients()) else {
             return;
