@@ -241,6 +241,59 @@ fn old_master_without_a_file_is_fenced_again_until_the_logged_command_lifts_the_
     assert_eq!(old.connect().run("INCR writes"), Value::Integer(1));
 }
 
+/// A master with the key `k`, its replica, and a replica of that one.
+fn chain() -> [Server; 3] {
+    let below = |master: &Server| {
+        let arguments = format!("--repl-diskless-sync-delay 0 --replicaof 127.0.0.1 {}", master.port());
+        let replica = Server::start(Setup::plain().server_arguments(&arguments));
+        wait_for("the replica", PATIENCE, || replica.connect().run("GET k").text() == "old");
+        replica
+    };
+    let master = source();
+    assert!(master.connect().run("SET k old").is_ok());
+    let replica = below(&master);
+    let last = below(&replica);
+    [master, replica, last]
+}
+
+#[test]
+fn replicas_of_the_old_master_refuse_reads() {
+    let _serial = serial(seconds(120));
+    let (old, new) = (chain(), Server::start(Setup::with_module()));
+    let mut node = copied(&new, &old[0]);
+    wait_for("the takeover", PATIENCE, || node.call(&TAKEOVER).unwrap().text().starts_with("OK "));
+    for server in &old {
+        crate::advice::wait_reply(server, "GET k", "MASTERDOWN");
+    }
+    assert_eq!(node.run("GET k").text(), "old");
+}
+
+#[test]
+fn servers_under_sentinel_refuse_reads_and_keep_their_roles_until_the_logged_commands_undo_that() {
+    let _serial = serial(seconds(120));
+    let (old, new) = (chain(), Server::start(Setup::with_module()));
+    let mut admin = old[0].connect();
+    assert!(admin.run("ACL SETUSER app on >secret +ping (~k +get)").is_ok());
+    let users = admin.run("ACL LIST");
+    assert!(Waiting::start(&new, &old[0]).end_by(&old[0], &hello(old[0].port())).starts_with("OK "));
+    let mut app = old[0].connect();
+    assert!(app.run("AUTH app secret").is_ok() && app.run("GET k").is_error("NOPERM"));
+    for (server, role) in old.iter().zip(["master", "slave", "slave"]) {
+        crate::advice::wait_reply(server, "GET k", "NOPERM");
+        assert!(server.connect().run("SCAN 0").is_error("NOPERM"));
+        assert_eq!(server.field("role"), role);
+    }
+
+    let log = new.log_text();
+    let of_master =
+        log.lines().filter(|line| line.contains(&format!("{} refuses the reads", old[0].address())));
+    for line in of_master {
+        assert!(admin.run(line.split_once("send it ").unwrap().1).is_ok(), "{line}");
+    }
+    assert_eq!(admin.run("ACL LIST"), users);
+    assert_eq!(app.run("GET k").text(), "old");
+}
+
 #[test]
 fn paused_master_is_stopped_for_good_after_init() {
     let _serial = serial(seconds(300));

@@ -7,8 +7,8 @@
 //! *saves* the fence to the server's configuration file, and `groups/takeover/watch.rs` covers servers that lose it
 //! all the same.
 //!
-//! A fenced server still answers reads, which are stale once the cluster exists. So a single master is then *retired*: it
-//! becomes a replica of nobody that serves no stale data.
+//! A fenced server still answers reads, which are stale once the cluster exists. So it is then *retired*: see
+//! `retirement.rs`.
 
 use redisraft_resp::Reply;
 use std::fmt;
@@ -16,13 +16,6 @@ use std::fmt;
 /// The command that saves a fence, or its removal.
 pub const SAVE: [&str; 2] = ["CONFIG", "REWRITE"];
 pub const SETTINGS: [&str; 2] = ["min-replicas-to-write", "min-replicas-max-lag"];
-/// The port of a retired server's master. Nothing can listen there, so nothing replaces that server's data.
-pub const NO_PORT: &str = "0";
-/// The commands that retire a server.
-pub const RETIRE: [&[&str]; 2] =
-    [&["CONFIG", "SET", "replica-serve-stale-data", "no"], &["REPLICAOF", "127.0.0.1", NO_PORT]];
-/// Shows whether a server takes `REPLICAOF`, and changes nothing.
-pub const RETIRE_PROBE: [&str; 3] = ["REPLICAOF", "127.0.0.1", "no-port"];
 /// The lowest `min-replicas-to-write` of a fence. No server has this many replicas.
 const FENCE_REPLICAS: u64 = 1_000_000;
 /// A `min-replicas-max-lag` of 0 would turn `min-replicas-to-write` off.
@@ -74,19 +67,6 @@ impl MinReplicas {
     /// The command that gives a server these values.
     pub fn command(self) -> Vec<String> {
         self.to_string().split(' ').map(String::from).collect()
-    }
-}
-
-/// Judges the reply to [`RETIRE_PROBE`], which a server that takes the command refuses because of the port.
-pub fn check_retirable(address: &str, reply: &Reply) -> Result<(), String> {
-    match reply {
-        Reply::Error(error) if error.starts_with("NOPERM") || error.contains("unknown command") => {
-            Err(format!(
-                "{address} refuses REPLICAOF, so it would answer stale reads after the takeover: give masteruser +replicaof, or \
-             stop the writers and run INIT without TAKEOVER ({error})"
-            ))
-        }
-        _ => Ok(()),
     }
 }
 

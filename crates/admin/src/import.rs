@@ -2,6 +2,7 @@
 //!
 //! A copy holds every answered write only if its source is the master, stays the master, and answers no further write.
 
+use redisraft_model::cluster::address::HostPort;
 use redisraft_model::records::timestamp::Timestamp;
 use redisraft_model::server::capabilities::{Capabilities, Lack, Transfer};
 use redisraft_model::server::version::Server;
@@ -34,9 +35,19 @@ impl Source {
         self.field("role") == Some("master")
     }
 
-    /// Whether a takeover has [retired](crate::fence) it.
+    /// Whether a takeover has [retired](crate::retirement) it.
     pub fn is_retired(&self) -> bool {
-        self.field("master_port") == Some(crate::fence::NO_PORT)
+        self.field("master_port") == Some(crate::retirement::NO_PORT)
+    }
+
+    /// The addresses at which its replicas take clients. A tool that only reads the stream has none.
+    pub fn replicas(&self) -> Vec<String> {
+        let address = |line: &str| {
+            let part = |name| line.split(',').find_map(|part| part.strip_prefix(name));
+            let port = part("port=")?.parse().ok().filter(|port| *port != 0)?;
+            Some(HostPort { host: part("ip=")?, port }.to_string())
+        };
+        (0..).map_while(|at| self.field(&format!("slave{at}"))).filter_map(address).collect()
     }
 
     pub fn is_raft_node(&self) -> bool {

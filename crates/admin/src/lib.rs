@@ -26,6 +26,7 @@ pub mod import;
 pub mod membership;
 pub mod past;
 pub mod relocation;
+pub mod retirement;
 pub mod second_cluster;
 pub mod seeds;
 pub mod shutdown;

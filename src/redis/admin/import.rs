@@ -241,7 +241,8 @@ impl Remote {
         match self.client.ask(&self.address, words).map_err(|error| error.to_string())? {
             Reply::Error(error) => Err(format!(
                 "{} refuses {}: {error} (masterauth and masteruser must name a user with +info +ping +replconf \
-                 +psync, and for TAKEOVER +config|get +config|set +config|rewrite +pubsub|numsub +replicaof)",
+                 +psync, and for TAKEOVER +config|get +config|set +config|rewrite +pubsub|numsub +replicaof, \
+                 under Sentinel also +acl|list +acl|setuser)",
                 self.address, words[0]
             )),
             reply => Ok(reply),

@@ -7,7 +7,9 @@ use crate::redis::admin::{Admin, founding, replies, requests};
 use crate::redis::config::server_settings;
 use crate::redis::sys::api::{Ctx, Done, info, timers};
 use crate::redis::sys::internals::symbols;
-use redisraft_admin::fence::{self, MinReplicas, RETIRE, RETIRE_PROBE, SAVE};
+use redisraft_admin::fence::{self, MinReplicas, SAVE};
+use redisraft_admin::import::Source;
+use redisraft_admin::retirement::{self, Retirement};
 use redisraft_admin::takeover::{Host, TakeoverStage};
 use redisraft_frontend::keyspace::Commands;
 use redisraft_frontend::roles;
@@ -17,6 +19,7 @@ use redisraft_model::bridge::takeover::{SharedReport, TakeoverRequest};
 use redisraft_model::bridge::{Answer, RequestId, ToRuntime};
 use redisraft_model::cluster::address::HostPort;
 use redisraft_model::time::clock;
+use redisraft_net::client::Client;
 use redisraft_resp::Reply;
 use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -78,11 +81,9 @@ impl Takeover {
         info.end_of(&info::replication_position(ctx)?.0)?;
         info.check_takeover()?;
         // Missing rights show now, and not after the dump.
-        if !source.has_sentinels()? {
-            let reply =
-                source.client.ask(&source.address, &RETIRE_PROBE).map_err(|error| error.to_string())?;
-            fence::check_retirable(&source.address, &reply)?;
-        }
+        let ask =
+            |words: &[&str]| source.client.ask(&source.address, words).map_err(|error| error.to_string());
+        Retirement::of_master(source.has_sentinels()?).check(&source.address, ask)?;
         let unfenced = MinReplicas::read(|name| source.setting(name))?;
         configure(&source, unfenced)?;
         let kind = Kind::Alone { unfenced, run_id: info.run_id().into() };
@@ -166,6 +167,16 @@ fn poll(ctx: &Ctx, state: &'static Admin) {
     }
 }
 
+/// Runs on a thread, because this server may be among the replicas, and a silent one must not delay the first write.
+fn retire_replicas(retirement: Retirement, master: Source, client: Client) {
+    let ask =
+        move |address: &str, words: &[&str]| client.ask(address, words).map_err(String::from)?.into_result();
+    let work = move || retirement.carry_out_below(&master, ask).iter().for_each(|line| log::warn!("{line}"));
+    if let Err(error) = redisraft_threads::spawn("raft-fence", work) {
+        log::warn!("{}", retirement::stale("each old replica", &error.to_string()));
+    }
+}
+
 fn configure(source: &Remote, values: MinReplicas) -> Result<(), String> {
     source.call(&values.command().iter().map(String::as_str).collect::<Vec<_>>()).map(drop)
 }
@@ -235,30 +246,25 @@ impl Running {
         }
     }
 
-    /// Retires a single master that was taken over, and begins to watch it. The coordinator watches the nodes of a Redis
-    /// Cluster. A Sentinel would take a retired master for one that has failed, and promote a replica without a fence.
+    /// Retires a single master that was taken over, and its replicas, and begins to watch the master. The coordinator
+    /// does that for the nodes of a Redis Cluster.
     fn leave_source(self) {
         let (Kind::Alone { run_id, unfenced }, source) = (self.kind, self.source) else { return };
-        let (address, is_retired) = (source.address.clone(), !self.has_sentinels);
-        let mut saved = self.saved.expect("the fence is saved before the commit");
-        if is_retired {
-            match RETIRE.iter().try_for_each(|command| source.call(command).map(drop)) {
-                Ok(()) => {
-                    let way_back = unfenced.way_back();
-                    log::warn!(
-                        "{address} refuses reads too from now on. To use it again, send it REPLICAOF NO ONE, {way_back}"
-                    );
-                    saved = saved.and_then(|()| source.call(&SAVE).map(drop));
-                }
-                Err(error) => {
-                    log::warn!("{address} may answer reads with stale data: stop it for good ({error})")
-                }
-            }
+        let (address, retirement) = (source.address.clone(), Retirement::of_master(self.has_sentinels));
+        let saved = self.saved.expect("the fence is saved before the commit");
+        let undo = format!("REPLICAOF NO ONE, {}", unfenced.way_back());
+        // A retired master may drop its replicas, so they are listed first.
+        let retired = source.info().and_then(|master| {
+            retire_replicas(retirement, master, source.client.clone());
+            retirement.carry_out(&address, &undo, |words| source.call(words))
+        });
+        if let Err(reason) = &retired {
+            log::warn!("{}", retirement::stale(&address, reason));
         }
-        if let Err(reason) = saved {
+        if let Err(reason) = saved.and_then(|()| retired.map_or(Ok(()), |()| source.call(&SAVE).map(drop))) {
             log::warn!("{}", fence::unsaved(&address, &reason));
         }
-        Fenced { address, run_id, node_id: None, is_retired }.watch(source.client);
+        Fenced { address, run_id, node_id: None, retirement }.watch(source.client);
     }
 
     /// Gives a single master its former settings back, in its configuration file too.

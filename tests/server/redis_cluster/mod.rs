@@ -127,7 +127,7 @@ fn ioredis_6_finds_the_new_nodes_with_the_option_that_the_manual_names() {
 }
 
 #[test]
-fn old_nodes_refuse_writes_after_a_supervisor_has_restarted_them() {
+fn old_nodes_refuse_reads_and_writes_also_after_a_supervisor_has_restarted_them() {
     let _serial = serial(seconds(600));
     let (mut old, mut new) = (OldCluster::start(2, 0), new_nodes(2));
     new.iter().zip(&old.nodes).for_each(|(new, old)| copy(new, old));
@@ -135,6 +135,10 @@ fn old_nodes_refuse_writes_after_a_supervisor_has_restarted_them() {
     let reply = form(&new);
     assert_has(&reply, &["OK a: ", &format!("{} has not saved its fence", old.nodes[1].address())]);
     assert_eq!(reply.matches("has not saved").count(), 1, "{reply}");
+    for (master, key) in KEYS.into_iter().enumerate() {
+        assert!(old.run(master, &format!("GET {key}")).is_error("NOPERM"));
+        assert!(old.run(master, "SCAN 0").is_error("NOPERM"));
+    }
 
     // The second node has no file, and is fenced again. The first one needs nobody to watch it.
     shut_down(&mut old.nodes[1]);
@@ -142,6 +146,8 @@ fn old_nodes_refuse_writes_after_a_supervisor_has_restarted_them() {
     new[0].kill();
     shut_down(&mut old.nodes[0]);
     for (master, key) in KEYS.into_iter().enumerate() {
+        wait_for("the retirement", PATIENCE, || old.run(master, &format!("GET {key}")).is_error("NOPERM"));
+        old.order(master, "ACL SETUSER default allkeys");
         wait_for("the fence", PATIENCE, || {
             let reply = old.run(master, &format!("INCR {key}"));
             assert!(reply.is_error(""), "{reply}");
@@ -165,7 +171,8 @@ impl Pair {
     fn start() -> Pair {
         let (old, new) = (OldCluster::start(2, 1), new_nodes(2));
         for at in 0..3 {
-            let rights = "+info +ping +replconf +psync +config|get +config|set +config|rewrite +cluster|nodes +cluster|info";
+            let rights = "+info +ping +replconf +psync +config|get +config|set +config|rewrite +acl|list \
+                          +acl|setuser +cluster|nodes +cluster|info";
             old.order(at, &format!("ACL SETUSER mover on >secret {rights}"));
             old.run(at, "ACL SETUSER mover +cluster|getslotmigrations");
             old.order(at, "CONFIG SET min-replicas-to-write 2 min-replicas-max-lag 0");
@@ -251,7 +258,9 @@ fn refused_takeover_leaves_the_old_cluster_serving() {
     assert_has(&reply, &["refuses CONFIG SET"]);
     pair.assert_as_before([0, 1]);
     assert_has(&form(&pair.new), &["refuses CONFIG SET", "+config|set"]);
-    pair.old.order(1, "ACL SETUSER mover +config|set");
+    pair.old.order(1, "ACL SETUSER mover +config|set -acl|setuser");
+    assert_has(&form(&pair.new), &["refuses ACL", "+acl|setuser"]);
+    pair.old.order(1, "ACL SETUSER mover +acl|setuser");
 
     // An old cluster that forgot this master would stop serving.
     pair.old.order(1, "ACL SETUSER mover <secret >other");
@@ -340,6 +349,8 @@ fn takeover_fails_on_resharding_or_failover_and_a_retry_succeeds() {
 
     wait_linked(&pair.old.nodes[0]);
     pair.old.fail_over(0, REPLICA);
+    assert!(pair.old.run(0, "GET b").is_error("NOPERM"), "a replica is retired");
+    pair.old.order(0, "ACL SETUSER default allkeys");
     assert!(pair.old.run(0, "INCR b").is_error("NOREPLICAS"), "a promoted replica is fenced");
 }
 

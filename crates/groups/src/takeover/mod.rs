@@ -64,7 +64,8 @@ trait Host {
     fn is_awaited(&self) -> bool;
     /// Reads the state of these old nodes, in parallel.
     fn look(&mut self, addresses: &[&str]) -> Vec<Result<OldNode, String>>;
-    /// Checks that a node allows `configure`, without changing anything. `look` must have been called for that node.
+    /// Checks that a node allows `configure` and its retirement, without changing anything. `look` must have been called
+    /// for that node.
     fn check_configurable(&mut self, address: &str) -> Result<(), String>;
     /// Sets the values on these old nodes, in parallel, so that a silent node delays no other node. A node that wakes
     /// up executes these calls in their order.
@@ -79,8 +80,8 @@ trait Host {
 pub struct Taken {
     /// When the old cluster was fenced, or `None` if an earlier attempt fenced it.
     pub fenced_at_ms: Option<u64>,
-    /// A warning for each old node that could not save its fence.
-    pub unsaved: Vec<String>,
+    /// A warning for each old node that could not save its fence, or may still answer reads.
+    pub warnings: Vec<String>,
     old: OldCluster,
 }
 
@@ -94,8 +95,8 @@ fn save(host: &mut impl Host, old: &OldCluster) -> Saves {
 
 impl Taken {
     fn new(fenced_at_ms: Option<u64>, saves: &Saves, old: OldCluster) -> Taken {
-        let unsaved = saves.iter().filter_map(|(at, saved)| Some(fence::unsaved(at, saved.as_ref().err()?)));
-        Taken { fenced_at_ms, unsaved: unsaved.collect(), old }
+        let warnings = saves.iter().filter_map(|(at, saved)| Some(fence::unsaved(at, saved.as_ref().err()?)));
+        Taken { fenced_at_ms, warnings: warnings.collect(), old }
     }
 }
 

@@ -5,6 +5,7 @@ use super::{Fenced, Host, OldNode, Phase, Taken, TakeoverStep, take_over};
 use crate::admin::Named;
 use crate::call::{Words, bulks, text};
 use redisraft_admin::fence::{MinReplicas, SAVE, SETTINGS};
+use redisraft_admin::retirement::{self, Retirement};
 use redisraft_model::time::clock;
 use redisraft_net::client::{CallError, Cause, Client, Connection, ErrorCode, Transport};
 use redisraft_resp::Reply;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 /// The timeout is long, because a large server does not answer while it forks.
 const TIMEOUT: Duration = Duration::from_secs(30);
+const RETIREMENT: Retirement = Retirement::WithoutKeys;
 
 /// How this node reaches the old cluster.
 pub struct Access {
@@ -42,9 +44,11 @@ pub fn run(
         old: BTreeMap::new(),
         new: BTreeMap::new(),
     };
-    let taken = take_over(&mut network, nodes, access.seed.as_deref(), MinReplicas::fence(number))?;
+    let mut taken = take_over(&mut network, nodes, access.seed.as_deref(), MinReplicas::fence(number))?;
+    let addresses = Vec::from_iter(taken.old.nodes.iter().map(|node| node.address.as_str()));
+    taken.warnings.extend(network.retire(&addresses));
     for OldNode { address, id, run_id, .. } in taken.old.nodes.iter().cloned() {
-        Fenced { address, run_id, node_id: Some(id), is_retired: false }.watch(access.client.clone());
+        Fenced { address, run_id, node_id: Some(id), retirement: RETIREMENT }.watch(access.client.clone());
     }
     Ok(taken)
 }
@@ -132,7 +136,8 @@ impl Link {
 fn no_right(address: &str, command: &str) -> String {
     format!(
         "{address} refuses {command}: masterauth and masteruser must name a user of every old node with +info \
-         +config|get +config|set +config|rewrite +cluster|nodes +cluster|info, and on Valkey 9 +cluster|getslotmigrations"
+         +config|get +config|set +config|rewrite +acl|list +acl|setuser +cluster|nodes +cluster|info, and on \
+         Valkey 9 +cluster|getslotmigrations"
     )
 }
 
@@ -162,6 +167,21 @@ impl Network<'_> {
         });
         self.old.extend(links.into_iter().map(|link| (link.address.clone(), link)));
         results
+    }
+
+    /// Retires the old nodes, before the new ones serve (T8). Returns a warning for each that may still answer reads.
+    fn retire(&mut self, addresses: &[&str]) -> Vec<String> {
+        let results = self.at_once(addresses, |at, link| {
+            RETIREMENT.carry_out(addresses[at], "", |words| link.ask_old(words))?;
+            // The reply already names a node that cannot save its settings.
+            let _ = link.ask_old(&SAVE);
+            Ok(())
+        });
+        addresses
+            .iter()
+            .zip(results)
+            .filter_map(|(at, result)| Some(retirement::stale(at, &result.err()?)))
+            .collect()
     }
 }
 
@@ -202,7 +222,7 @@ impl Host for Network<'_> {
             Reply::Error(error) if ErrorCode::of(&error).lacks_rights() => {
                 Err(no_right(address, "CONFIG SET"))
             }
-            _ => Ok(()),
+            _ => RETIREMENT.check(address, |words| link.call(words).map_err(String::from)),
         }
     }
 

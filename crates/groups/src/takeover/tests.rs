@@ -219,7 +219,7 @@ fn each_node_founds_a_suspended_cluster_with_all_writes_of_its_master() {
 #[test]
 fn old_node_that_cannot_save_its_fence_is_named() {
     let taken = take_over(&mut World::new(None), &named(), Some("old:0"), MinReplicas::fence(1)).unwrap();
-    assert_eq!(taken.unsaved, [fence::unsaved("old:2", "no file")]);
+    assert_eq!(taken.warnings, [fence::unsaved("old:2", "no file")]);
 }
 
 #[test]

@@ -6,8 +6,9 @@
 
 use super::Listed;
 use super::run::Link;
-use redisraft_admin::fence::{MinReplicas, RETIRE};
+use redisraft_admin::fence::MinReplicas;
 use redisraft_admin::import::Source;
+use redisraft_admin::retirement::Retirement;
 use redisraft_model::time::clock;
 use redisraft_net::client::{CallError, Client, ErrorCode};
 use redisraft_resp::Reply;
@@ -27,8 +28,8 @@ pub struct Fenced {
     pub run_id: String,
     /// The node's id in its Redis Cluster, or `None` for a single master.
     pub node_id: Option<String>,
-    /// The takeover has also made the server refuse reads.
-    pub is_retired: bool,
+    /// How the takeover has made the server refuse reads.
+    pub retirement: Retirement,
 }
 
 impl Fenced {
@@ -103,8 +104,8 @@ impl Fenced {
                 self.address
             );
         }
-        if has_restarted && self.is_retired && now.is_master() {
-            RETIRE.iter().try_for_each(|command| ask(command).map(drop))?;
+        if has_restarted && !now.is_retired() {
+            self.retirement.carry_out(&self.address, "REPLICAOF NO ONE, and lift its fence", &mut ask)?;
         }
         self.run_id = now.run_id().into();
         Ok(true)
@@ -137,7 +138,7 @@ mod tests {
             address: "old:1".into(),
             run_id: "first".into(),
             node_id: node_id.map(String::from),
-            is_retired: false,
+            retirement: Retirement::WithoutKeys,
         }
     }
 
@@ -150,6 +151,7 @@ mod tests {
             is_set |= words[1] == "SET";
             Ok(match words[0] {
                 "INFO" => bulk(&info.replace(' ', "\r\n")),
+                "ACL" => Reply::Array(Vec::new()),
                 "CLUSTER" => bulk(&format!("{ID} old:1@2 myself,slave - 0 0 1 connected")),
                 _ => Reply::Array(vec![bulk(words[2]), bulk("0")]),
             })

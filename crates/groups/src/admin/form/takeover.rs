@@ -17,7 +17,7 @@ impl Forming<'_> {
                 named.name
             ));
         }
-        let Taken { fenced_at_ms, unsaved, .. } =
+        let Taken { fenced_at_ms, warnings, .. } =
             takeover::run(groups, self.nodes.client()?, access, self.nodes.is_wanted)?;
         let form = || {
             let candidates = Nodes::each(groups, |named| self.nodes.await_cluster(named))?;
@@ -34,9 +34,9 @@ impl Forming<'_> {
             waited_ms
                 .map(|ms| format!("the old cluster has refused writes for {ms} ms: send its clients here")),
         );
-        if !unsaved.is_empty() {
-            unsaved.iter().for_each(|warning| log::warn!("{warning}"));
-            lines.extend(unsaved);
+        if !warnings.is_empty() {
+            warnings.iter().for_each(|warning| log::warn!("{warning}"));
+            lines.extend(warnings);
             lines.push(format!(
                 "this node fences an old node again that is back within {WATCH_MINUTES} minutes of a stop"
             ));
