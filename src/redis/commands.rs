@@ -6,7 +6,7 @@ use crate::redis::admin::{
 };
 use crate::redis::clients::wait::Attempt;
 use crate::redis::clients::{
-    data, effect, follower_reads, forwarding, once, registry, self_test, send_away, slots,
+    data, effect, follower_reads, forwarding, once, registry, replays, self_test, send_away, slots,
 };
 use crate::redis::config::server_settings;
 use crate::redis::dataset::implicit_deletions;
@@ -182,6 +182,7 @@ fn for_links(ctx: &Ctx) -> Result<(), String> {
         crash_note::set_running(None);
         sender::learn(ctx.client_id());
         state.serving.roles.has_dataset();
+        replays::note_entry(state.serving, 0);
         slots::read_if_stale(state.serving);
         if state.filter.feed_errors.applied(ctx, &state.serving.bridge, index, settled) {
             state.serving.follower_reads.feed_is_between_entries();

@@ -26,6 +26,7 @@ pub mod quirks;
 pub mod readers;
 pub mod redirect;
 pub mod registry;
+pub mod replays;
 pub mod reserved_connections;
 pub mod results;
 pub mod scans;
@@ -96,6 +97,7 @@ pub struct Serving {
     pub module_writes: module_writes::ModuleWrites,
     pub long_replies: long_replies::LongReplies,
     pub readers: readers::Readers,
+    pub replays: replays::Replays,
     pub watched: expiries::Watched,
     pub tracking: tracking::Tracking,
     pub flushed: once::Flushed,
@@ -164,6 +166,7 @@ impl Serving {
             module_writes: Default::default(),
             long_replies: Default::default(),
             readers: Default::default(),
+            replays: Default::default(),
             watched: Default::default(),
             tracking: Default::default(),
             flushed: Default::default(),

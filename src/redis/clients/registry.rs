@@ -204,7 +204,7 @@ pub fn note_reset(state: &Serving, client: u64) {
 }
 
 /// Keeps the client's replies back until the leader has the new counts.
-fn hold(state: &Serving, client: u64) {
+pub fn hold(state: &Serving, client: u64) {
     // A server that is busy or loading does not reach the end of a turn, where the client would be released.
     let can_wait = !state.is_in_command() && !state.is_loading(state.context);
     if can_wait && state.reports.reporter.borrow_mut().hold(client, clock::now_us()) {
@@ -240,6 +240,10 @@ pub fn ask(
     Done
 }
 
+pub fn has_subscribers(state: &Serving) -> bool {
+    !state.reports.subscriptions.borrow().is_empty()
+}
+
 /// Whether the leader keeps a registry for this server.
 pub fn is_there(state: &Serving) -> bool {
     state.reports.reporter.borrow().has_registry()
@@ -252,7 +256,7 @@ pub fn end_turn(state: &Serving) {
     }
     let is_subscribed = |client| api::has_run_all(client).then(|| api::is_subscribed(client));
     let changed = reports.subscriptions.borrow_mut().settle(is_subscribed);
-    let has_subscribers = !reports.subscriptions.borrow().is_empty();
+    let has_subscribers = has_subscribers(state);
     let view = View { now_us: clock::now_us(), leader: leader(state), role: role(state), has_subscribers };
     reports.reporter.borrow_mut().note_changes(changed);
     let effects = reports.reporter.borrow_mut().advance(&view, state);

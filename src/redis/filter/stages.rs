@@ -4,7 +4,7 @@ use super::rewrite::{NO_OPERATION, capture_psync, ignore, make_unknown, replace_
 use super::{Filter, facts, slots};
 use crate::redis::admin::logins;
 use crate::redis::clients::slots::mark_stale;
-use crate::redis::clients::{Serving, effect, forwarding, keys, listeners, lone_multi, wind_down};
+use crate::redis::clients::{Serving, effect, forwarding, keys, listeners, lone_multi, replays, wind_down};
 use crate::redis::sys::api::OwnedStr;
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::internals::{io_jobs, procedures};
@@ -41,6 +41,7 @@ pub fn pass_from_feed(filter: &Filter, command: &mut Filtered, span: failures::S
     };
     crash_note::set_running(filter.feed_errors.before(ctx, kind, span));
     filter.serving.follower_reads.feed_is_in_entry();
+    replays::note_entry(filter.serving, span.index);
     if command.word(2) == Some(KEY) {
         mark_stale(filter.serving);
         listeners::note_gap(filter.serving, command, 1); // its channel has the name of that key

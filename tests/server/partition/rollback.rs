@@ -305,6 +305,21 @@ fn an_expiry_that_is_rolled_back_is_heard_when_the_next_leader_has_it() {
 }
 
 #[test]
+fn a_full_rollback_repeats_no_keyspace_event() {
+    let _serial = serial(seconds(120));
+    let server_arguments = Some("--notify-keyspace-events E$".into());
+    let mut stage = Stage::of(Cluster::start_with(&Options { server_arguments, ..options() }));
+    send_all(&mut stage.at_leader(), "SET early 1;MULTI;SET one 1;INCR two;EXEC");
+    stage.depose(&commands_of("FLUSHDB"));
+    stage.await_step_down();
+    let mut listener = Listener::at(stage.cluster.server_at(stage.former));
+    send_all(&mut stage.at_leader(), "SET late 1");
+    stage.heal_by_reload("it has executed FLUSHDB");
+    send_all(&mut stage.at_leader(), "SET last 1;PUBLISH end 1");
+    assert_eq!(listener.heard(), ["event@0:set late", "event@0:set last"]);
+}
+
+#[test]
 fn blessings_and_newer_writes_pass_through_a_partial_rollback() {
     let _serial = serial(seconds(240));
     require!(has_command("bless"), "BLESS");

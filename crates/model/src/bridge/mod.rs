@@ -474,6 +474,8 @@ pub struct Bridge {
     lease_until_us: AtomicU64,
     /// The last entry that the local server has executed, as reported by `RAFT.APPLIED`.
     applied: AtomicU64,
+    /// See [`Bridge::replayed`].
+    replayed: AtomicU64,
     /// See [`Bridge::read_barrier`].
     reads_wait: AtomicBool,
     /// See [`Bridge::is_behind`].
@@ -525,6 +527,7 @@ impl Bridge {
             reads_wanted: AtomicU64::new(0),
             lease_until_us: AtomicU64::new(0),
             applied: AtomicU64::new(0),
+            replayed: AtomicU64::new(0),
             reads_wait: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             has_sentinel_clients: AtomicBool::new(false),
@@ -834,6 +837,15 @@ impl Bridge {
 
     pub fn applied(&self) -> Index {
         self.applied.load(Ordering::SeqCst)
+    }
+
+    /// The feed's entries up to here are replays, of which subscribers must hear nothing.
+    pub fn replayed(&self) -> Index {
+        self.replayed.load(Ordering::SeqCst)
+    }
+
+    pub fn set_replayed(&self, index: Index) {
+        self.replayed.store(index, Ordering::SeqCst);
     }
 
     /// Sets the applied index when a new feed begins.

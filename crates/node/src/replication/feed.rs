@@ -78,6 +78,10 @@ impl Feed {
         self.silent_through = index;
     }
 
+    pub fn silent_through(&self) -> Index {
+        self.silent_through
+    }
+
     /// Whether an entry of this stream has had a Pub/Sub message, even one that was left out.
     pub fn has_seen_messages(&self) -> bool {
         self.commands.has_seen_messages

@@ -163,6 +163,7 @@ impl Node {
                 payloads.iter().for_each(|(index, payload)| self.server.failures.on_entry(*index, payload));
                 self.server.failures.fed(last);
                 let Some(payloads) = sift(rollback, payloads) else { break };
+                world.bridge().set_replayed(feed.silent_through());
                 feed.begin_chunk(payloads, last, rollback.is_exact(), self.server.failures.crashes());
                 self.server.delivery.fed(last);
             }
