@@ -6,7 +6,8 @@ use crate::redis::admin::{
 };
 use crate::redis::clients::wait::Attempt;
 use crate::redis::clients::{
-    data, effect, follower_reads, forwarding, once, registry, replays, self_test, send_away, slots,
+    data, effect, follower_reads, forwarding, late_subscriptions, once, registry, replays, self_test,
+    send_away, slots,
 };
 use crate::redis::config::server_settings;
 use crate::redis::dataset::implicit_deletions;
@@ -145,6 +146,9 @@ fn wrappers(ctx: &Ctx) -> Result<(), String> {
     let flags = c"no-auth no-monitor no-slowlog allow-stale allow-loading";
     create(ctx, slots::inside::NAME, flags, |ctx, words| {
         slots::inside::checked_command(ctx, get().serving, words)
+    })?;
+    create(ctx, late_subscriptions::NAME, c"no-auth allow-stale allow-loading deny-script", |ctx, words| {
+        late_subscriptions::subscribe_command(ctx, get().serving, words)
     })?;
     create(
         ctx,

@@ -4,7 +4,7 @@ use crate::redis::acl;
 use crate::redis::admin::this_server::ThisServer;
 use crate::redis::admin::{audit, gateway_logins, group_users, logins, parting, restoring, states, tickets};
 use crate::redis::clients::{
-    description, expiries, forwarding, gateway, idle, listeners, long_replies, registry,
+    description, expiries, forwarding, gateway, idle, late_subscriptions, listeners, long_replies, registry,
     reserved_connections, send_away, slots, tracking,
 };
 use crate::redis::config::{
@@ -257,6 +257,7 @@ fn end_turn(ctx: &Ctx, state: &'static MainThread) {
     serving.roles.end_turn(&mut Host { ctx, state });
     timers::turn(ctx);
     serving.forwarding.sender().end_turn(&mut forwarding::host(serving));
+    late_subscriptions::end_turn(serving);
     tracking::end_turn(serving);
     long_replies::end_turn(serving);
     state.admin.groups.look(serving);

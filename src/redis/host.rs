@@ -1,7 +1,9 @@
 //! Performs the steps of a role change on the real server. `frontend/roles.rs` decides when.
 
 use crate::redis::admin::restoring;
-use crate::redis::clients::{blocking, forwarding, idle, send_away, slots, transactions, wind_down};
+use crate::redis::clients::{
+    blocking, forwarding, idle, late_subscriptions, send_away, slots, transactions, wind_down,
+};
 use crate::redis::config::{module_settings, server_settings};
 use crate::redis::dataset::{implicit_deletions, rollback};
 use crate::redis::introspection::topology;
@@ -63,6 +65,7 @@ impl roles::Host for Host<'_> {
         state.serving.readers.end_waits();
         state.serving.follower_reads.wake_all(state.serving);
         state.serving.reports.end_waits();
+        late_subscriptions::end_waits(state.serving);
         state.serving.forwarding.sender().end_waits(&mut forwarding::host(state.serving));
         idle::spare_waiting(state.serving);
         state.serving.foreign.end_waits(self.ctx, state.serving) || blocked::are_waking()

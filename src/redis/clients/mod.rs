@@ -16,6 +16,7 @@ pub mod gateway;
 pub mod gateway_logins;
 pub mod idle;
 pub mod keys;
+pub mod late_subscriptions;
 pub mod listeners;
 pub mod lone_multi;
 pub mod long_replies;
@@ -87,6 +88,7 @@ pub struct Serving {
     /// `None` unless this server is a gateway.
     pub gateway: Option<gateway::Subscribers>,
     pub reports: registry::Reports,
+    pub late_subscriptions: late_subscriptions::LateSubscriptions,
     pub description: description::Description,
     pub mirror: forwarding::mirror::Mirror,
     pub blocking: blocking::Blocking,
@@ -156,6 +158,7 @@ impl Serving {
             forwarding: Default::default(),
             gateway,
             reports: registry::Reports::new(server),
+            late_subscriptions: Default::default(),
             description: Default::default(),
             mirror: Default::default(),
             blocking: Default::default(),

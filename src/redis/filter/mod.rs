@@ -34,6 +34,7 @@
 //! | of a client whose login has ended | a name that the server refuses: see `frontend/shared_config/logins.rs` |
 //! | one that the check of its slot does not let pass | `RAFT <command>`, which waits, redirects or refuses |
 //! | the same in a script or another module | `RAFT.CHECKED ..`, by [`see_all`] |
+//! | `SUBSCRIBE` and its like behind a forwarded command | `RAFT.SUBSCRIBE ..`, which waits for that one, by [`see_all`] |
 //! | a name with a zero byte in it | `RAFT.DENIED ..`, by [`see_all`] |
 //! | in a script: a command that the server replicates wrongly | `RAFT.EFFECT ..`, which corrects that, by [`see_all`] |
 //! | `PUBLISH` on a leader whose disk is far behind | `RAFT PUBLISH ..`, whose reply waits for the disk |

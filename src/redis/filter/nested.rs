@@ -4,7 +4,7 @@ use super::rewrite::{ignore, refuse};
 use super::stages::{is_tag, refuse_debugged, screen, take_tag};
 use super::{Filter, facts, mirror, slots};
 use crate::redis::clients::slots::inside;
-use crate::redis::clients::{Serving, effect, forwarding, lone_multi, tracking};
+use crate::redis::clients::{Serving, effect, forwarding, late_subscriptions, lone_multi, tracking};
 use crate::redis::sys::api::{self};
 use crate::redis::sys::callbacks::filter::Filtered;
 use crate::redis::sys::output::{self, Client};
@@ -55,6 +55,7 @@ fn examine(filter: &Filter, command: &mut Filtered) {
     if word(0).contains(&0) || word(1).contains(&0) && state.table.borrow().has_subcommands(word(0)) {
         refuse(state, command);
     }
+    late_subscriptions::rename_if_early(state, command);
 }
 
 /// Whether a script or another module sends the command, other than in reaction to the log or to this module's own work.

@@ -6,6 +6,7 @@ use cluster::{
     CALM, Cluster, Connection, Deployment, Fault, Options, PATIENCE, Server, require, seconds, serial,
     wait_for,
 };
+use std::io::{BufRead, BufReader, Write};
 use std::time::Duration;
 
 /// Starts a cluster in which node 0 leads.
@@ -155,4 +156,36 @@ fn a_new_subscriber_gets_no_message_that_its_node_has_answered_before() {
         publisher.run(&format!("PUBLISH {channel} new"));
         assert!(next_message(&mut subscriber) == "new" || has_lagged, "at port {port}");
     }
+}
+
+#[test]
+fn change_of_subscriptions_waits_for_the_forwarded_commands_before_it() {
+    let _serial = serial(seconds(240));
+    let cluster = start(2, &["follower-proxy=yes", "leader-wait-ms=60000"]);
+    let gateway = start_gateway(&cluster);
+    let allow = "ACL SETUSER ann on >secret +@all ~* resetchannels &news";
+    (0..2).for_each(|node| assert!(cluster.connect(node).run(allow).is_ok()));
+    for port in [cluster.port(1), gateway.port()] {
+        let mut client = listen(port, &["PING"]);
+        client.send_raw(b"PUBLISH news early\r\nSUBSCRIBE news\r\nPING\r\n").unwrap();
+        let replies = [(); 3].map(|()| client.receive().unwrap().text());
+        assert_eq!(replies, ["0", "subscribe news 1", "pong "], "at port {port}");
+        assert_eq!(cluster.connect(0).run("PUBLISH news late").integer(), 1);
+        assert_eq!(next_message(&mut client), "late");
+        assert_eq!(client.run("UNSUBSCRIBE").text(), "unsubscribe news 0");
+
+        // With RESP3 a subscriber may publish.
+        let mut raw = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+        raw.set_read_timeout(Some(PATIENCE)).unwrap();
+        raw.write_all(b"HELLO 3\r\nSUBSCRIBE own\r\nPUBLISH own heard\r\nUNSUBSCRIBE own\r\nECHO end\r\n")
+            .unwrap();
+        let lines = BufReader::new(raw).lines().map(Result::unwrap).take_while(|line| line != "end");
+        let words = Vec::from_iter(lines.filter(|line| line == "heard" || line == "unsubscribe"));
+        assert_eq!(words, ["heard", "unsubscribe"], "at port {port}");
+    }
+    let mut client = listen(cluster.port(1), &["AUTH ann secret"]);
+    client.send_raw(b"SET k v\r\nSUBSCRIBE hidden\r\nRAFT.SUBSCRIBE hidden\r\nGET k\r\n").unwrap();
+    let replies = [(); 4].map(|()| client.receive().unwrap());
+    assert!(replies[1].is_error("NOPERM") && replies[2].is_error("ERR"), "{replies:?}");
+    assert_eq!(replies[3].text(), "v");
 }

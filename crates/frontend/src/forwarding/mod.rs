@@ -123,6 +123,12 @@ impl<H: Handles> Forwarding<H> {
         self.ask_sender(|sender| sender.is_queuing(client))
     }
 
+    /// Whether a change of the client's subscriptions must wait for its forwarded commands. A subscriber with RESP2
+    /// cannot wait, because its server refuses all other names.
+    pub fn delays_subscriptions(&self, client: u64, is_subscribed: bool) -> bool {
+        self.ask_sender(|sender| sender.delays_subscriptions(client, is_subscribed))
+    }
+
     /// Whether the client has a forwarded command that may wait for a key.
     pub fn may_wait_for_key(&self, client: u64) -> bool {
         self.ask_sender(|sender| sender.may_wait_for_key(client))

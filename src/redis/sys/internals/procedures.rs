@@ -4,7 +4,9 @@
 //! code, and the module API gives the address of its handler.
 
 use super::{function, symbols};
-use crate::redis::sys::api::{Ctx, Locked, api};
+use crate::redis::sys::api::{Ctx, Done, Locked, api};
+use crate::redis::sys::output::Client;
+use redisraft_frontend::registry::Change;
 use std::ffi::{CStr, CString, c_char};
 
 pub type Procedure = unsafe extern "C" fn(client: *mut usize);
@@ -44,6 +46,15 @@ fn layout() -> &'static Layout {
 /// Whether the server has this command, even if `COMMAND` does not list it.
 pub fn exists(name: &[u8]) -> bool {
     CString::new(name).is_ok_and(|name| Command::find(&name).is_some())
+}
+
+/// Answers the calling client by the function of `SUBSCRIBE` or one of its like, on the arguments of the running command.
+/// Returns `None` for any other name.
+pub fn change_subscriptions(ctx: &Ctx, name: &[u8]) -> Option<Done> {
+    let command = Change::of(name).and_then(|_| Command::find(&CString::new(name).ok()?))?;
+    // SAFETY: the client has the words of its command. These functions take any number of them, and skip the first.
+    Client::with(ctx.client_id(), |client| unsafe { command.procedure()(client.pointer().cast()) })
+        .map(|()| Done)
 }
 
 /// A command of the server or of this module. Neither is ever freed.

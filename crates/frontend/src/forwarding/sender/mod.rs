@@ -176,6 +176,11 @@ impl<H: Handles> Sender<H> {
         self.clients.get(&id).is_some_and(|client| client.pipeline.transaction.is_queuing())
     }
 
+    pub(super) fn delays_subscriptions(&self, id: u64, is_subscribed: bool) -> bool {
+        let first = self.clients.get(&id).and_then(|client| client.pipeline.first());
+        first.is_some_and(|first| !is_subscribed || first.forwarded_session.resp3)
+    }
+
     /// Leaves out a client whose commands are held back because it does not read its replies.
     pub(super) fn unblocked_waiters(&self) -> Vec<u64> {
         let waits = |client: &&Client<H>| {
