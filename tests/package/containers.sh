@@ -105,6 +105,17 @@ try_compose() {
     wait
     for service in "${services[@]}"; do up "$service"; done
     count_at "${services[@]}"
+
+    # With another REDIS_PASSWORD, `docker compose up` replaces all containers.
+    local former="$REDIS_PASSWORD"
+    kill -TERM "${pids[@]}"
+    wait
+    REDIS_PASSWORD="another one" && environment+=("REDISCLI_AUTH=$REDIS_PASSWORD")
+    for service in "${services[@]}"; do up "$service"; done
+    count_at "${services[@]}"
+    for service in "${services[@]}"; do
+        [[ "$(redis-cli -h "${addresses[$service]}" AUTH "$former")" = WRONGPASS* ]]
+    done
     inside "$leader" redis-cli RAFT.STATUS
 }
 
