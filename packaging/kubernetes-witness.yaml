@@ -76,9 +76,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: REDISCLI_AUTH
               valueFrom: {secretKeyRef: {name: redis-raft, key: password}}
+          # The probes have a user of this pod alone, so they go on when another pod starts with a new password.
           args: [
             "--requirepass", "$(REDISCLI_AUTH)",
             "--raft.cluster-password", "$(REDISCLI_AUTH)",
+            "--raft.local-user", "raft-pod",
+            "--user", "raft-pod", "on", ">$(REDISCLI_AUTH)", "-@all", "+raft.health",
             "--raft.addr", "$(POD).redis-raft.$(NAMESPACE).svc:6379",
             "--raft.seeds", "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-witness-0.redis-raft:6379",
             "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
@@ -88,16 +91,16 @@ spec:
             "--raft.election-timeout", "1000"]
           # A node answers once it has checked its log.
           startupProbe:
-            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            exec: {command: ["redis-cli", "-e", "--user", "raft-pod", "RAFT.HEALTH", "LIVE"]}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 900
           livenessProbe:
-            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            exec: {command: ["redis-cli", "-e", "--user", "raft-pod", "RAFT.HEALTH", "LIVE"]}
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "READY"]}
+            exec: {command: ["redis-cli", "-e", "--user", "raft-pod", "RAFT.HEALTH", "READY"]}
             periodSeconds: 2
             timeoutSeconds: 2
           volumeMounts:
@@ -150,9 +153,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: REDISCLI_AUTH
               valueFrom: {secretKeyRef: {name: redis-raft, key: password}}
+          # The probes have a user of this pod alone, so they go on when another pod starts with a new password.
           args: [
             "--requirepass", "$(REDISCLI_AUTH)",
             "--raft.cluster-password", "$(REDISCLI_AUTH)",
+            "--raft.local-user", "raft-pod",
+            "--user", "raft-pod", "on", ">$(REDISCLI_AUTH)", "-@all", "+raft.health",
             "--raft.addr", "$(POD).redis-raft.$(NAMESPACE).svc:6379",
             "--raft.seeds", "redis-raft-0.redis-raft:6379,redis-raft-1.redis-raft:6379,redis-raft-witness-0.redis-raft:6379",
             "--raft.cluster-name", "redis-raft.$(NAMESPACE)",
@@ -161,16 +167,16 @@ spec:
             "--raft.election-timeout", "1000"]
           # A node answers once it has checked its log.
           startupProbe:
-            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            exec: {command: ["redis-cli", "-e", "--user", "raft-pod", "RAFT.HEALTH", "LIVE"]}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 900
           livenessProbe:
-            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "LIVE"]}
+            exec: {command: ["redis-cli", "-e", "--user", "raft-pod", "RAFT.HEALTH", "LIVE"]}
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            exec: {command: ["redis-cli", "-e", "RAFT.HEALTH", "READY"]}
+            exec: {command: ["redis-cli", "-e", "--user", "raft-pod", "RAFT.HEALTH", "READY"]}
             periodSeconds: 2
             timeoutSeconds: 2
           volumeMounts:

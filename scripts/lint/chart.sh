@@ -162,11 +162,15 @@ for values in replicas=3 replicas=2,witness.enabled=true,tls.existingSecret=tls,
     fields "$chart" --set "$values" | diff "$work/before" - || fail "with $values the chart differs from that of $LAST_RELEASE"
 done
 
-# The same holds for the manifests. Helm passes a manifest on as it is.
+# The same holds for the manifests, which get only the probes' user since 0.6.0. Helm passes a manifest on as it is.
 mkdir -p "$work/plain/templates"
 cp "$chart/Chart.yaml" "$work/plain/"
+# shellcheck disable=SC2016 # Kubernetes expands this variable
 for manifest in packaging/kubernetes{,-witness}.yaml; do
-    git show "$(commit_of "$LAST_RELEASE"):$manifest" >"$work/plain/templates/all.yaml"
+    git show "$(commit_of "$LAST_RELEASE"):$manifest" |
+        sed -e 's/"redis-cli", "-e",/& "--user", "raft-pod",/' \
+            -e 's/"--raft.addr",/"--raft.local-user", "raft-pod", "--user", "raft-pod", "on", ">$(REDISCLI_AUTH)", "-@all", "+raft.health", &/' \
+            >"$work/plain/templates/all.yaml"
     fields "$work/plain" >"$work/before"
     cp "$manifest" "$work/plain/templates/all.yaml"
     fields "$work/plain" | diff "$work/before" - || fail "$manifest would change a cluster of $LAST_RELEASE"

@@ -583,11 +583,27 @@ def manifest(release: Release) -> None:
     with release.step(f"apply {MANIFEST}, and restart it", may_fail=True):
         release.secret("redis-raft", {"password": "secret"})
         release.apply(MANIFEST)
-        found_by_hand(release, "CONFIG SET raft.share-config yes", "RAFT.CLUSTER INIT")
+        found_by_hand(release, "RAFT.CLUSTER INIT")
         wait_for("shared settings", lambda: is_shared(release))
         release.kubectl("rollout", "restart", "statefulset/redis-raft")
         release.wait_for_rollout()
         assert is_shared(release)
+
+    def refuses_old_password(pod: str) -> bool:
+        address = release.kubelet.pod(release.namespace, pod).address
+        return refused(lambda: Connection(address, ["secret"], None), "WRONGPASS")
+
+    with release.step("change the password by a rolling restart"):
+        release.execute("redis-raft-0", "redis-cli", "-e", "ACL", "SETUSER", "default", ">second")
+        release.writer.login = ["second"]
+        release.secret("redis-raft", {"password": "second"})
+        release.kubectl("delete", "pod", "redis-raft-2")
+        wait_for("the end of the old password", lambda: refuses_old_password("redis-raft-0"))
+        probe = release.pods()[0]["spec"]["containers"][0]["livenessProbe"]["exec"]["command"]
+        assert release.execute("redis-raft-0", *probe) == "live", "a pod with the old password passes its probes"
+        release.kubectl("rollout", "restart", "statefulset/redis-raft")
+        release.wait_for_rollout()
+        assert all(refuses_old_password(f"redis-raft-{number}") for number in range(3))
     release.writer.stop()
     release.kubectl("delete", "-f", MANIFEST)
 
@@ -624,6 +640,7 @@ def upgrades(release: Release) -> None:
     with old.step("apply that of today"):
         old.apply(MANIFEST)
         old.wait_for_rollout()
+    before |= {(f"redis-raft-{number}", "raft.local-user"): "raft-pod" for number in range(3)}  # the probes' user
     assert_unchanged(before, seen_by_programs(old, "redis-raft", ["redis-cli"]))
     assert is_shared(old)
     with old.step("go back"):

@@ -83,9 +83,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: REDISCLI_AUTH
               valueFrom: {secretKeyRef: {name: {{ $name }}, key: password}}
+          # The probes have a user of this pod alone, so they go on when another pod starts with a new password.
           args: [
             "--requirepass", "$(REDISCLI_AUTH)",
             "--raft.cluster-password", "$(REDISCLI_AUTH)",
+            "--raft.local-user", "raft-pod",
+            "--user", "raft-pod", "on", ">$(REDISCLI_AUTH)", "-@all", "+raft.health",
             "--raft.addr", "$(POD).{{ $name }}.$(NAMESPACE).svc:6379",
             "--raft.seeds", {{ join "," $seeds | quote }},
             "--raft.cluster-name", "{{ $name }}.$(NAMESPACE)",
@@ -97,7 +100,7 @@ spec:
             "--raft.witness", "yes",
             {{- end }}
             "--raft.election-timeout", {{ get $values.config "raft.election-timeout" | include "raft.word" | quote }}]
-          {{- include "raft.probes" (list `"redis-cli", "-e"` 2) | nindent 10 }}
+          {{- include "raft.probes" (list `"redis-cli", "-e", "--user", "raft-pod"` 2) | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /data}
   volumeClaimTemplates:
