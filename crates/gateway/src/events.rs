@@ -3,6 +3,7 @@
 use crate::endorsing::{Endorsing, TIMING_CONNECTIONS};
 use crate::probe::{self, ProbeFailure};
 use redisraft_model::bridge::{RequestId, ToLinks, ToMain};
+use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::Word;
@@ -132,7 +133,7 @@ impl Event {
     /// The event for a report of the forwarding links.
     pub fn of_forwarded(report: &Forwarded) -> Event {
         match &report.outcome {
-            outcome if report.client == probe::PROBE_CONNECTION => {
+            outcome if report.client == PROBE_CONNECTION => {
                 Event::Probed { number: report.number, result: probe::result_of(outcome) }
             }
             outcome if TIMING_CONNECTIONS.contains(&report.client) => {

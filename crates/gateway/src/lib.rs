@@ -54,5 +54,5 @@ pub use endorser::Endorser;
 pub use endorsing::{ENDORSING_CONNECTION, Endorsing};
 pub use events::{Answer, Call, Effect, Event, Issued, Line, LogIn, View};
 pub use machine::Machine;
-pub use probe::{PROBE_CONNECTION, ProbeFailure};
+pub use probe::ProbeFailure;
 pub use runtime::{Gateway, Wants};

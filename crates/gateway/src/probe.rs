@@ -6,7 +6,7 @@
 
 use crate::events::{Effect, View};
 use redisraft_model::bridge::ToLinks;
-pub use redisraft_model::links::PROBE_CONNECTION;
+use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::tap::Leader;
 use redisraft_net::client::ErrorCode;
 use redisraft_net::{BatchOutcome, DECLINED, Forward};

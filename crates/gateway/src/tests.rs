@@ -6,6 +6,7 @@ use crate::machine::{LOGINS_IDLE_US, WINDOW_BYTES};
 use crate::probe::PERIOD_US;
 use crate::*;
 use redisraft_model::bridge::{self, ToLinks, ToMain};
+use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::records::notifications::Classes;
 use redisraft_model::records::receipts::Logged;
 use redisraft_model::settings::Settings;

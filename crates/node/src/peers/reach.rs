@@ -6,8 +6,9 @@
 
 use redisraft_consensus::{NodeId, Term};
 use redisraft_gateway::Event;
-use redisraft_gateway::probe::{self, PROBE_CONNECTION, ProbeFailure};
+use redisraft_gateway::probe::{self, ProbeFailure};
 use redisraft_model::bridge::ToLinks;
+use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::status::unanswered::{UNANSWERED_US, Unanswered};
 use redisraft_model::time::stopwatch::Stopwatch;
 use redisraft_net::Forwarded;

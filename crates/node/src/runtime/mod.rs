@@ -32,10 +32,11 @@ use invitation::JoinResult;
 #[doc(hidden)]
 pub use invitation::invitation_of;
 use redisraft_consensus::Role;
-use redisraft_gateway::{ENDORSING_CONNECTION, Endorser, Gateway, PROBE_CONNECTION};
+use redisraft_gateway::{ENDORSING_CONNECTION, Endorser, Gateway};
 use redisraft_model::bridge::{
     Answer, Bridge, REPORT_CONNECTION, Replies, ToLinks, ToMain, ToNode, ToRaft, ToRuntime,
 };
+use redisraft_model::links::PROBE_CONNECTION;
 use redisraft_model::shared_config::Change;
 use redisraft_model::startup::setup::Setup;
 use redisraft_model::status::{LogStatus, State, Status};
