@@ -29,7 +29,6 @@ pub mod gate;
 pub mod gateways;
 pub mod keyspace;
 pub mod once;
-pub mod once_seal;
 pub mod registry;
 pub mod replay;
 pub mod roles;

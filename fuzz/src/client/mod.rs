@@ -155,12 +155,16 @@ fn results(words: &[&[u8]]) {
 
 /// Clients can write anything into the table of `RAFT.ONCE`. The words: client, sequence, a stored value, the command.
 fn once(words: &[&[u8]]) {
+    use redisraft_frontend::keyspace::Seal;
     use redisraft_frontend::once::{OnceRequest, Usage};
     assert!(redisraft_frontend::forwarding::stream_ids(words).len() <= words.len() / 2);
     let [client, sequence, stored, command @ ..] = words else { return };
     if let Ok(usage) = Usage::parse(Some(stored), 1000) {
         assert!(Usage::parse(Some(usage.with(client, stored, Some(sequence)).as_bytes()), 1000).is_ok());
     }
+    let seal = Seal::new(&[1; 32], false);
+    assert_eq!(seal.open(client, &seal.close(client, stored)), seal.open(client, stored));
+    assert!(Seal::decode(&String::from_utf8_lossy(stored)).is_none() || stored.len() == 64);
     let Ok(request) = OnceRequest::new(b"user", false, client, sequence, command) else { return };
     let is_given = matches!(request.first_reply(stored), Ok(Some(reply)) if !reply.starts_with(b"-EXECUTED"));
     assert!(!is_given, "a reply ends with a line feed");

@@ -5,8 +5,7 @@ use crate::redis::clients::once;
 use crate::redis::sys::api::{Ctx, How, OwnedStr, evictions};
 use crate::redis::sys::internals::module_memory;
 use redisraft_frontend::command_table::Class;
-use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek};
-use redisraft_frontend::once_seal::Seal;
+use redisraft_frontend::keyspace::{Commands, LocalRedis, Maxmemory, Peek, Seal};
 use redisraft_resp::Reply;
 use std::ffi::CStr;
 

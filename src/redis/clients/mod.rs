@@ -51,7 +51,7 @@ use redisraft_frontend::clients::reserved_connections::ReservedConnections;
 use redisraft_frontend::command_table::{CommandTable, Known};
 use redisraft_frontend::forwarding::Forwarding;
 use redisraft_frontend::gate::Admits;
-use redisraft_frontend::once_seal::Sweep;
+use redisraft_frontend::once::seal::Sweep;
 use redisraft_frontend::replay::fieldsets::Fieldsets;
 use redisraft_frontend::roles::Roles;
 use redisraft_frontend::shared_config::kills::Births;

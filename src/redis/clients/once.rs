@@ -1,4 +1,4 @@
-//! `RAFT.ONCE <client> <sequence> <command ..>`: executes a command once, however often it is sent. `frontend/once.rs` has the table,
+//! `RAFT.ONCE <client> <sequence> <command ..>`: executes a command once, however often it is sent. `frontend/once/` has the table,
 //! and `frontend/dispatch/recording.rs` decides.
 //!
 //! The command is registered as a write with the keys of the inner command. So it waits for a leader, is redirected, forwarded,
@@ -11,8 +11,8 @@ use crate::redis::sys::api::{self, CallReply, Ctx, Done, How, OwnedStr, Str};
 use redisraft_config::removed_commands::ONCE_NEEDS;
 use redisraft_frontend::dispatch::recording::{self, Called, Missing, NO_FUNCTION, Recorded, Room};
 use redisraft_frontend::gate::Shows;
+use redisraft_frontend::keyspace::Seal;
 use redisraft_frontend::once::{DAMAGED, INNER, KEYS, OnceRequest, USAGE, Usage, inner, is_named};
-use redisraft_frontend::once_seal::Seal;
 use redisraft_model::effects::touched::name_of;
 use redisraft_resp::Reply;
 use std::cell::RefCell;

@@ -10,10 +10,24 @@ mod scan;
 
 pub use scan::{Cursor, Page, Scan};
 
-use crate::once_seal::Seal;
 use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_resp::Reply;
 use std::ffi::CStr;
+
+/// A cluster's key for the records of `RAFT.ONCE`, which `once/seal.rs` makes and uses. The default opens and closes
+/// nothing.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Seal {
+    pub(crate) key: [u8; 32],
+    /// Every member can open a record. One of release 0.6.0 cannot.
+    pub(crate) closes: bool,
+}
+
+impl std::fmt::Debug for Seal {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter) -> std::fmt::Result {
+        formatter.write_str("Seal(not shown)")
+    }
+}
 
 /// The part of [`LocalRedis`] that changes no key.
 pub trait Commands {
@@ -32,7 +46,6 @@ pub trait Commands {
         None
     }
 
-    /// The cluster's key for the records of `RAFT.ONCE`.
     fn seal(&self) -> Seal {
         Seal::default()
     }

@@ -3,8 +3,8 @@
 use crate::call::{Words, bulks, elements, first, malformed};
 use crate::metadata::GroupMetadata;
 use crate::records::Record;
+use redisraft_frontend::keyspace::Seal;
 use redisraft_frontend::once;
-use redisraft_frontend::once_seal::Seal;
 use redisraft_frontend::slots::{Arrival, DATABASE, KEY, Map};
 use redisraft_net::client::CallError;
 use redisraft_resp::{Reply, key_slot};

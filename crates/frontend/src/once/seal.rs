@@ -11,8 +11,8 @@
 //! cluster, as after a restore, does not open either: it still says that its command was executed. A leader of release
 //! 0.6.0 takes the first number for the sequence, and so answers a retry with `-FORGOTTEN`.
 
-use crate::keyspace::{LocalRedis, Maxmemory, Scan};
-use crate::once::{KEYS, USAGE, sequence_of};
+use super::{KEYS, USAGE, sequence_of};
+use crate::keyspace::{LocalRedis, Maxmemory, Scan, Seal};
 use aes_siv::KeyInit;
 use aes_siv::siv::Aes128Siv;
 use redisraft_model::records::origin::lasting_part;
@@ -25,22 +25,8 @@ const MARK: u8 = 0;
 /// The records that one step of a [`Sweep`] looks at.
 const PAGE_ITEMS: u32 = 256;
 
-/// A cluster's key for its records. The default opens and closes nothing.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Seal {
-    key: [u8; 32],
-    /// Every member can open a record. One of release 0.6.0 cannot.
-    closes: bool,
-}
-
-impl std::fmt::Debug for Seal {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter) -> std::fmt::Result {
-        formatter.write_str("Seal(not shown)")
-    }
-}
-
 /// The sequence and the ciphertext, if the record is sealed.
-pub(crate) fn parts(record: &[u8]) -> Option<(u64, &[u8])> {
+pub(super) fn parts(record: &[u8]) -> Option<(u64, &[u8])> {
     let mut parts = record.splitn(3, |byte| *byte == b' ').skip(1);
     Some((number(parts.next()?)?, parts.next()?.strip_prefix(&[MARK])?))
 }

@@ -10,13 +10,14 @@
 //!   __raft_once__:previous  the same
 //! ```
 //!
-//! That is the *open* form of a record. It is stored encrypted: see `once_seal.rs`.
+//! That is the *open* form of a record. It is stored encrypted: see `seal.rs`.
 //!
 //! A record stays until a higher sequence takes its field, or until its hash is dropped. The first hash replaces the second once
 //! it is older than the retention time, so a record outlives that time. The leader writes the hashes back after a flush.
 
+pub mod seal;
+
 use crate::keyspace::{LocalRedis, Maxmemory};
-use crate::once_seal;
 use redisraft_text::number;
 use sha2::{Digest, Sha256};
 
@@ -59,7 +60,7 @@ pub struct OnceRequest {
 
 /// The sequence of a stored record.
 pub fn sequence_of(record: &[u8]) -> Option<u64> {
-    match once_seal::parts(record) {
+    match seal::parts(record) {
         Some((sequence, _)) => Some(sequence),
         None => number::<u64>(record.split(|byte| *byte == b' ').next()?),
     }
@@ -132,7 +133,7 @@ impl OnceRequest {
             Err(format!(
                 "FORGOTTEN sequence {asked} may have been executed before: this client has reached {sequence}, and its last {WINDOW} are kept"
             ))
-        } else if once_seal::parts(record).is_some() {
+        } else if seal::parts(record).is_some() {
             Ok(Some(NOT_OPENED))
         } else if fingerprint != self.fingerprint {
             Err(format!(
