@@ -114,6 +114,7 @@ fn sample(generation: u64, input: &mut Input) -> Meta {
         floor_offset: input.u64(),
         distrusted: input.u8() % 2 == 1,
         promise_us: input.u64(),
+        former_secrets: vec![[4; 32]],
     }
 }
 

@@ -8,6 +8,8 @@ pub const CLUSTER_ID_BYTES: usize = 32;
 pub const SECRET_BYTES: usize = 32;
 /// What proves that a node belongs to its cluster.
 pub type Secret = [u8; SECRET_BYTES];
+/// How many of its former secrets a log keeps. They must fit into the first sector of META.
+pub const MAX_FORMER_SECRETS: usize = 10;
 /// Files beside the log are written in chunks of this size, because an append waits for all earlier writes to the disk.
 /// With an append each 0.3 ms beside steady writes, p95 is 1.3 ms; with chunks of 8 MiB it is 19 to 40 ms.
 pub const DISK_CHUNK_BYTES: u64 = 256 << 10;

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use super::background_free::freed_in_background;
 use super::disk::{Disk, Guard, OpenDirectory, SystemDisk};
 use super::error::LogError;
-use super::format::meta::{META_NAME, Meta};
+use super::format::meta::{META_NAME, Meta, switch_secret};
 use super::format::record::Entry;
 use super::format::rotation::{self, Secrets};
 use super::format::segment::{BLOCK_BYTES, Owner};
@@ -32,6 +32,7 @@ use super::writing::sync_thread::Syncer;
 use super::writing::unrepaired::Unrepaired;
 use super::writing::writer::LogWriter;
 use super::{HardState, Identity, Notify, Options, RecordInfo, SharedNotify, WriteRequest};
+use crate::limits::Secret;
 
 /// A Raft log, open for reading and writing.
 ///
@@ -40,6 +41,7 @@ pub struct Log {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     identity: Identity,
+    former_secrets: Vec<Secret>,
     hard_state: HardState,
     promise_us: u64,
     trusted: bool,
@@ -235,6 +237,7 @@ impl Log {
                 node_id: meta.owner.node_id,
                 secret: meta.secret,
             },
+            former_secrets: meta.former_secrets.clone(),
             hard_state: meta.hard_state,
             promise_us: meta.promise_us,
             trusted: !meta.distrusted,
@@ -269,10 +272,15 @@ impl Log {
         rotation::read(self.disk.as_ref(), &self.directory, self.identity.secret)
     }
 
+    /// The last secrets that this node has used before the present one, the newest first.
+    pub fn former_secrets(&self) -> &[Secret] {
+        &self.former_secrets
+    }
+
     /// Hands the next stage of a rotation to the sync thread, which calls `Notify` when it is done. The caller must
     /// take the result before it stores another stage.
     pub fn store_secrets(&mut self, secrets: Secrets) {
-        self.identity.secret = secrets.used();
+        switch_secret(&mut self.identity.secret, &mut self.former_secrets, secrets.used());
         self.shared.store_secrets(secrets);
     }
 
@@ -609,6 +617,7 @@ fn make(
         floor_offset: 0,
         distrusted: false,
         promise_us: 0,
+        former_secrets: Vec::new(),
     };
     recovery::create(disk, directory, &meta, segment_bytes)
 }

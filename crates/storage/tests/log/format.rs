@@ -49,6 +49,7 @@ fn block_meta() -> Meta {
         floor_offset: 4096,
         distrusted: true,
         promise_us: 800_000,
+        former_secrets: vec![[4; 32], [3; 32]],
     }
 }
 

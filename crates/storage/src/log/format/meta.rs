@@ -14,7 +14,7 @@ use std::path::Path;
 
 use super::record::{get_u32, get_u64};
 use super::segment::{BLOCK_BYTES, FORMAT_VERSION, FileName, Owner, crc_around, parse_file_name};
-use crate::limits::SECRET_BYTES;
+use crate::limits::{MAX_FORMER_SECRETS, SECRET_BYTES, Secret};
 use crate::log::HardState;
 use crate::log::disk::{Disk, DiskFile, FileHandle, Mode, bad_blocks};
 use crate::log::error::LogError;
@@ -22,6 +22,8 @@ use crate::log::error::LogError;
 pub const META_NAME: &str = "META";
 const META_MAGIC: [u8; 8] = *b"RRAFTMET";
 const COPIES: usize = 4;
+const FORMER_SECRETS_AT: usize = 168;
+const _: () = assert!(FORMER_SECRETS_AT + MAX_FORMER_SECRETS * SECRET_BYTES <= 512);
 pub const META_BYTES: usize = COPIES * BLOCK_BYTES;
 
 /// The contents of META.
@@ -45,6 +47,16 @@ pub struct Meta {
     pub distrusted: bool,
     /// The longest promise to a leader, to elect nobody else, that may be in force; in microseconds.
     pub promise_us: u64,
+    /// The secrets that were used before `secret`, the newest first. At most `MAX_FORMER_SECRETS`.
+    pub former_secrets: Vec<Secret>,
+}
+
+/// Puts `new` in the place of the secret that is `used`, which becomes the newest of the `former` ones.
+pub fn switch_secret(used: &mut Secret, former: &mut Vec<Secret>, new: Secret) {
+    if *used != new {
+        former.insert(0, std::mem::replace(used, new));
+        former.truncate(MAX_FORMER_SECRETS);
+    }
 }
 
 /// The result of decoding one copy.
@@ -59,7 +71,7 @@ impl Meta {
     /// magic 0..8 | version 8 | crc 12 | generation 16 | cluster id 24..56 | node id 56 | secret 64..96 | term 96 |
     /// vote 104 | has vote 112 | base index 120 | base term 128 | first sequence 136 | floor sequence 140 |
     /// floor offset 144 | distrusted 152 |
-    /// promise 160 | zeros; `crc` covers all 4096 bytes but itself.
+    /// promise 160 | former secrets 168..488 | zeros; `crc` covers all 4096 bytes but itself.
     pub fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut bytes = [0; BLOCK_BYTES];
         bytes[0..8].copy_from_slice(&META_MAGIC);
@@ -78,6 +90,8 @@ impl Meta {
         bytes[144..152].copy_from_slice(&self.floor_offset.to_le_bytes());
         bytes[152] = u8::from(self.distrusted);
         bytes[160..168].copy_from_slice(&self.promise_us.to_le_bytes());
+        let former = self.former_secrets.as_flattened();
+        bytes[FORMER_SECRETS_AT..][..former.len()].copy_from_slice(former);
         let crc = crc_around(&bytes, 12);
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -92,6 +106,7 @@ impl Meta {
             return CopyState::Newer { version };
         }
         let vote = (bytes[112] == 1).then(|| get_u64(bytes, 104));
+        let former = &bytes[FORMER_SECRETS_AT..].as_chunks().0[..MAX_FORMER_SECRETS];
         CopyState::Valid(Box::new(Meta {
             generation: get_u64(bytes, 16),
             owner: Owner {
@@ -107,6 +122,7 @@ impl Meta {
             floor_offset: get_u64(bytes, 144),
             distrusted: bytes[152] != 0,
             promise_us: get_u64(bytes, 160),
+            former_secrets: former.iter().copied().take_while(|it| *it != [0; SECRET_BYTES]).collect(),
         }))
     }
 }

@@ -183,7 +183,7 @@ impl LogWriter {
                 }
             }
             Secrets::Switched { new, .. } => {
-                self.meta.secret = new;
+                meta::switch_secret(&mut self.meta.secret, &mut self.meta.former_secrets, new);
                 self.write_meta()?;
             }
             Secrets::One(_) => rotation::remove(self.disk.as_ref(), &self.directory)?,
