@@ -339,6 +339,7 @@ impl Link {
         if self.dialogue.up().is_none() {
             self.dialogue.binding = self.socket.binding();
             self.dialogue.too_old.clone_from(&reactor.too_old);
+            self.dialogue.farewells.clone_from(&reactor.farewells);
         }
         let Socket { input, output, .. } = &mut self.socket;
         self.dialogue.work(input, output, identity, &mut reactor.events)

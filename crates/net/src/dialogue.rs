@@ -2,8 +2,8 @@
 
 use crate::frame::FrameParser;
 use crate::handshake::{
-    self, Caller, HELLO_FORM, Incarnation, NO_INCARNATION, OLDEST_VERSION, PROTOCOL_VERSION, PeerIdentity,
-    Side, TOO_OLD, Transcript,
+    self, Caller, Farewells, HELLO_FORM, Incarnation, NO_INCARNATION, OLDEST_VERSION, PROTOCOL_VERSION,
+    PeerIdentity, Side, TOO_OLD, Transcript,
 };
 use crate::limits::{MAX_DRAIN_BYTES, MAX_UNAUTHENTICATED_BYTES, MAX_UNAUTHENTICATED_QUEUE_BYTES};
 use crate::send_queue::SendQueue;
@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 use redisraft_resp::{CommandParser, Limits, encode_command};
 use redisraft_text::{from_hex, hex, number};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The start of the error for a handshake without TLS where TLS is required. The dialler matches on it.
@@ -33,6 +34,7 @@ pub(super) struct Dialogue {
     pub tls_only: bool,
     /// See [`Links::refuse_release`](crate::Links::refuse_release).
     pub too_old: Vec<Caller>,
+    pub farewells: Arc<Farewells>,
     /// The protocol version: 0 until the other side has named its own.
     version: u32,
     own_incarnation: Incarnation,
@@ -78,6 +80,7 @@ impl Dialogue {
             binding: None,
             tls_only: false,
             too_old: Vec::new(),
+            farewells: Arc::default(),
             version: 0,
             own_incarnation,
             greetings,
@@ -186,9 +189,13 @@ impl Dialogue {
             {
                 Err((Rejection::NotEncrypted, "TLS only: this node has raft.tls-enabled yes"))
             }
-            (HandshakeStage::AwaitHello { deadline }, identity) if name == handshake::HELLO => {
-                hello(args, identity, (self.version, self.own_incarnation, self.binding), *deadline)
-            }
+            (HandshakeStage::AwaitHello { deadline }, identity) if name == handshake::HELLO => hello(
+                args,
+                identity,
+                (self.version, self.own_incarnation, self.binding),
+                &self.farewells,
+                *deadline,
+            ),
             (HandshakeStage::AwaitProof { transcript, .. }, Some(identity)) if name == handshake::AUTH => {
                 proof(args, identity, transcript, &self.too_old)
             }
@@ -212,6 +219,7 @@ fn hello(
     args: &[&[u8]],
     identity: Option<&PeerIdentity>,
     (version, acceptor_incarnation, binding): (u32, Incarnation, Option<Binding>),
+    farewells: &Farewells,
     deadline: Instant,
 ) -> Greeted {
     // Checked before the number of arguments: another version may have another number.
@@ -259,7 +267,9 @@ fn hello(
         binding,
     };
     let (nonce, credentials) = (hex(&acceptor_nonce), transcript.credentials(identity, Side::Accept));
-    let words: Vec<&[u8]> = [&nonce].into_iter().chain(&credentials).map(String::as_bytes).collect();
+    let farewells = transcript.farewells(identity, farewells);
+    let words: Vec<&[u8]> =
+        [&nonce].into_iter().chain(&credentials).chain(&farewells).map(String::as_bytes).collect();
     let mut answer = Vec::new();
     encode_command(&mut answer, &words);
     Ok((HandshakeStage::AwaitProof { transcript, deadline }, answer))

@@ -19,6 +19,8 @@ pub enum Event {
     PeerDown { id: u64, refused: bool },
     /// Node `by` knows another process with this node's id, and does not listen to this one.
     TurnedAway { by: u64, reason: String },
+    /// Node `by` has proven in a handshake that this node was removed.
+    Removed { by: u64 },
     /// The local Redis continues its stream at exactly the requested byte.
     CaptureUp,
     /// The capture buffer grew, or more of it became visible. Reported once per turn.

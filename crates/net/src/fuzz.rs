@@ -106,6 +106,7 @@ impl Dialled {
             match answer(input, output, step, (self.target, (&self.identity, INCARNATION), None))? {
                 HandshakeAnswer::Incomplete => break,
                 HandshakeAnswer::Next(step) => self.step = Some(step),
+                HandshakeAnswer::Farewell => return Err("removed".into()),
                 HandshakeAnswer::Welcome { .. } => self.step = None,
             }
         }

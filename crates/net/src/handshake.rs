@@ -16,9 +16,14 @@
 //! **Incarnations.** Cluster id, node id and secret are in the log's directory, so a copy of that proves them too. So each
 //! side also names its process.
 //!
+//! **Farewells.** A node that was down at its removal has a secret that no longer counts. If the hello names a removed
+//! id, the acceptor's answer has a further word for each of its former secrets: `HMAC(that secret, "removed" |
+//! transcript)`. The dialler believes a farewell only under a secret that it accepts, so a former member cannot make a
+//! member leave.
+//!
 //! The transcript holds the protocol version, both nonces, both ids, the incarnations that have been named, the cluster
 //! id and, under TLS, the session's channel binding. A man in the middle has two sessions, and no proof is valid in
-//! both. Each side contributes a fresh nonce, which prevents replay. The two labels differ, which prevents reflection.
+//! both. Each side contributes a fresh nonce, which prevents replay. The labels differ, which prevents reflection.
 //! Nonces and proofs travel as lower-case hexadecimal.
 
 use crate::tls::Binding;
@@ -28,6 +33,7 @@ use redisraft_resp::encode_command;
 use redisraft_storage::limits::Secret;
 use redisraft_text::{from_hex, hex, number};
 use sha2::Sha256;
+use std::collections::BTreeSet;
 use std::io;
 
 /// The highest version of the peer protocol that this node speaks. A version defines the kinds of frames and their
@@ -52,6 +58,14 @@ pub const NO_INCARNATION: Incarnation = 0;
 pub struct Caller {
     pub id: u64,
     pub incarnation: Incarnation,
+}
+
+/// What a node needs in order to tell removed nodes of their removal.
+#[derive(Default)]
+pub struct Farewells {
+    /// The ids whose removal is committed.
+    pub removed: BTreeSet<u64>,
+    pub former_secrets: Vec<Secret>,
 }
 
 pub(super) type Nonce = [u8; NONCE_BYTES];
@@ -81,6 +95,8 @@ pub(super) struct Transcript {
 pub(super) enum Side {
     Accept,
     Dial,
+    /// The acceptor, which says that the dialler was removed.
+    Farewell,
 }
 
 impl Transcript {
@@ -92,10 +108,17 @@ impl Transcript {
     /// The words with which `side` proves itself: the proof and the incarnation.
     pub fn credentials(&self, identity: &PeerIdentity, side: Side) -> [String; 2] {
         let incarnation = match side {
-            Side::Accept => self.acceptor_incarnation,
+            Side::Accept | Side::Farewell => self.acceptor_incarnation,
             Side::Dial => self.dialler_incarnation,
         };
         [self.proof(identity, side), incarnation.to_string()]
+    }
+
+    /// The further words of the acceptor's answer. A dialler of the last release would refuse them.
+    pub fn farewells(&self, identity: &PeerIdentity, known: &Farewells) -> Vec<String> {
+        let is_told = self.version > OLDEST_VERSION && known.removed.contains(&self.dialler_id);
+        let farewell = |secret| hex(&self.mac(identity, secret, Side::Farewell).finalize().into_bytes());
+        known.former_secrets.iter().filter(|_| is_told).map(farewell).collect()
     }
 
     /// Whether `proof` is the one of `side`; takes the same time for every wrong one.
@@ -110,6 +133,7 @@ impl Transcript {
         mac.update(match side {
             Side::Accept => b"accept",
             Side::Dial => b"dial",
+            Side::Farewell => b"removed",
         });
         mac.update(&self.version.to_le_bytes());
         mac.update(&self.dialler_nonce);

@@ -75,7 +75,7 @@ pub use forwarding::{
     selected_database,
 };
 pub use frame::{Frame, FrameParser, OutFrame};
-pub use handshake::{Caller, Incarnation, PeerIdentity, is_cluster_id};
+pub use handshake::{Caller, Farewells, Incarnation, PeerIdentity, is_cluster_id};
 pub use handshake::{NO_INCARNATION, OLDEST_VERSION, PROTOCOL_VERSION, TOO_OLD};
 pub use links::{LinkConfig, Links};
 pub use listener::{bound, listen, listen_nonblocking};

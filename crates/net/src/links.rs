@@ -300,6 +300,12 @@ impl Links {
         self.dialler.refuse_release(caller.id, &mut self.reactor, self.now);
     }
 
+    /// From now on these removed nodes are told of their removal when they dial, and their links report
+    /// `Event::Removed`.
+    pub fn set_farewells(&mut self, farewells: crate::Farewells) {
+        self.reactor.farewells = farewells.into();
+    }
+
     /// The statistics of a peer, or `None` for an id that `set_peers` did not name.
     pub fn peer_stats(&self, id: u64) -> Option<PeerStats> {
         let last_heard = self.acceptor.last_heard(id, self.incarnation_at(id));

@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 
 /// The longest error line of a peer that is kept.
 const MAX_ERROR_BYTES: usize = 512;
+const REMOVED: &str = "this node was removed";
 
 /// The shared state that a peer needs for a step.
 pub(super) struct DialContext<'a> {
@@ -398,6 +399,10 @@ impl Peer {
             match answer(&mut socket.input, &mut socket.output, step, (self.id, own, binding)) {
                 Ok(HandshakeAnswer::Incomplete) => break Ok(false),
                 Ok(HandshakeAnswer::Next(next)) => *step = next,
+                Ok(HandshakeAnswer::Farewell) => {
+                    context.reactor.events.push(Event::Removed { by: self.id });
+                    break Err(DialFailure::Rejected(format!("{address}: {REMOVED}")));
+                }
                 Ok(HandshakeAnswer::Welcome { incarnation, .. })
                     if context.reactor.too_old.contains(&Caller { id: self.id, incarnation }) =>
                 {
@@ -553,7 +558,12 @@ impl Peer {
 pub(super) enum HandshakeAnswer {
     Incomplete,
     Next(HandshakeStep),
-    Welcome { version: u32, incarnation: Incarnation },
+    /// The acceptor has proven that this node was removed.
+    Farewell,
+    Welcome {
+        version: u32,
+        incarnation: Incarnation,
+    },
 }
 
 /// Takes one reply of the handshake with `target` from the input; an error is the reason to give up.
@@ -585,7 +595,7 @@ pub(super) fn answer(
         {
             let words = parts.iter().map(|part| if let Reply::Bulk(word) = part { Some(word) } else { None });
             let words: Vec<_> = words.collect::<Option<_>>().unwrap_or_default();
-            let [nonce, proof, incarnation] = &words[..] else {
+            let [nonce, proof, incarnation, farewells @ ..] = &words[..] else {
                 return Err("an unexpected answer to the hello".into());
             };
             let incarnation =
@@ -601,6 +611,9 @@ pub(super) fn answer(
                 acceptor_incarnation: incarnation,
                 binding,
             };
+            if farewells.iter().any(|farewell| transcript.verify(identity, Side::Farewell, farewell)) {
+                return Ok(HandshakeAnswer::Farewell);
+            }
             if !transcript.verify(identity, Side::Accept, proof) {
                 return Err(UNKNOWN_SECRET.into());
             }

@@ -75,6 +75,7 @@ pub(super) struct Reactor {
     pub rejections: Rejections,
     /// The processes whose release is refused, at most one for each node id.
     pub too_old: Vec<crate::Caller>,
+    pub farewells: std::sync::Arc<crate::Farewells>,
     /// Events found since the last turn was handed to the caller.
     pub events: Vec<Event>,
     /// Sockets with work left from this turn: the edge will not come again.
@@ -94,6 +95,7 @@ impl Reactor {
             encryption: Encryption::None,
             rejections: Rejections::default(),
             too_old: Vec::new(),
+            farewells: Default::default(),
             events: Vec::new(),
             ready: Vec::new(),
             scratch: vec![0; SCRATCH_BYTES].into(),

@@ -452,3 +452,20 @@ fn a_process_whose_release_is_refused_gets_no_link_until_it_is_replaced() {
     upgraded.dial(1, node.address());
     run(&mut [&mut node, &mut upgraded], |nodes| nodes[0].is_up(2) && nodes[1].is_up(1));
 }
+
+#[test]
+fn removed_node_believes_a_farewell_only_under_its_own_secret() {
+    // The member has the secret 1, and has had 2 to 11. The last dialler is a member that meets a former one.
+    for (id, secret, is_told) in [(5, 11, true), (6, 11, false), (5, 12, false)] {
+        let (mut member, mut dialler) = (Node::new(1), Node::new(id));
+        member.links.set_identity(PeerIdentity { secret: [1; 32], ..identity(1) });
+        let former_secrets = (2..=11).map(|byte| [byte; 32]).collect();
+        member.links.set_farewells(redisraft_net::Farewells { removed: [5].into(), former_secrets });
+        dialler.links.set_identity(PeerIdentity { secret: [secret; 32], ..identity(id) });
+        dialler.dial(1, member.address());
+        run(&mut [&mut dialler, &mut member], |nodes| nodes[0].links.peer_stats(1).unwrap().rejected > 0);
+        dialler.turn();
+        assert_eq!(dialler.saw(|event| matches!(event, Event::Removed { by: 1 })), is_told, "{id} {secret}");
+        assert!(!dialler.is_up(1));
+    }
+}

@@ -294,6 +294,11 @@ impl Node {
         self.membership.history.was_removed(id, self.committed)
     }
 
+    /// Node `by` has proven in a handshake that this node was removed.
+    pub fn on_farewell(&mut self, by: NodeId) {
+        self.membership.removed.reported_by(by);
+    }
+
     /// Whether this node has been removed and its server no longer leads, so that it can retire.
     pub fn is_removed(&self) -> bool {
         self.membership.removed.is_own() && self.server.follows()

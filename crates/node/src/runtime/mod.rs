@@ -324,6 +324,7 @@ impl Runtime {
             Event::PeerDown { id, refused: true } => node.on_peer_unreachable(world, id)?,
             Event::PeerDown { refused: false, .. } => {}
             Event::TurnedAway { by, reason } => node.on_turned_away(world, by, &reason),
+            Event::Removed { by } => node.on_farewell(by),
             Event::CaptureUp => {
                 log::debug!("reading the replication stream of the local server");
                 node.on_capture_up();
