@@ -105,7 +105,7 @@ pub fn run(arguments: &RecoverArguments, output: &mut Output) -> Result<u8, Fail
         let identity = Identity {
             cluster_id,
             node_id: found.node_id,
-            secret: redisraft_model::tickets::reserve(random::<SECRET_BYTES>()),
+            secret: redisraft_model::secret_label::Label::FIRST.put_on(random::<SECRET_BYTES>()),
         };
         let beginning = Beginning { identity, members, term: report.term, options: Options::default() };
         let backup = arguments.backup.as_deref();

@@ -3,6 +3,7 @@
 use crate::gateway;
 use crate::gateway_readiness::Relay;
 use crate::gateway_writes::is_checked;
+use crate::rotation::{secret, wait_for_end_of_secret};
 use cluster::{
     CALM, Cluster, Connection, Options, PATIENCE, Server, Setup, free_port, millis, seconds, serial, wait_for,
 };
@@ -81,10 +82,13 @@ fn no_read_is_endorsed_among_four_voters_until_one_is_removed() {
     let leader = cluster.serving_leader();
     let (follower, leaving) = ((leader + 1) % 4, (leader + 2) % 4);
     assert_eq!(endorsed_at(&mut cluster, follower), 0);
+    let former = secret(&cluster, leader);
     let removed = cluster.connect(leader).run(&format!("RAFT.NODE REMOVE {}", cluster.id(leaving)));
     assert!(removed.text().starts_with("OK"), "{removed}");
     cluster.kill(leaving);
     wait_for("the follower's news", seconds(10), || cluster.number(follower, "raft_num_voting_nodes") == 3);
+    // A read that meets the end of a secret is sent again, and would be counted twice or not at all.
+    wait_for_end_of_secret(&cluster, &[leader, follower, (leader + 3) % 4], former);
     assert_eq!(endorsed_at(&mut cluster, follower), 5);
 }
 

@@ -1,6 +1,8 @@
 //! Who may log in at a gateway, and for how long. `stolen.rs` has what the members keep from a gateway.
 
 use crate::gateway::{FORWARDING, forwarding, ready, setup};
+use crate::membership::remove_amid_elections;
+use crate::rotation::{secret, wait_for_end_of_secret};
 use crate::upgrade::{former_module, upgrade};
 use cluster::{Cluster, Connection, Options, PATIENCE, Server, Setup, free_port, seconds, serial, wait_for};
 
@@ -209,6 +211,15 @@ fn gateway_takes_no_orders_without_a_password_before_its_first_contact() {
     assert!(logged_in(gateway.port(), "mine").run(&order).is_ok(), "its operator can correct the seeds");
 }
 
+/// Adds a second node to a cluster of one, and removes it.
+fn replace_secret_by_a_removal(cluster: &mut Cluster) {
+    let (former, node) = (secret(cluster, 0), cluster.grow());
+    upgrade(cluster, node, false);
+    assert!(cluster.join(node, 0).is_ok());
+    remove_amid_elections(vec![cluster.port(0)], &cluster.id(node).to_string());
+    wait_for_end_of_secret(cluster, &[0], former);
+}
+
 #[test]
 fn rotation_after_an_upgrade_shuts_out_only_the_gateways_of_the_former_release() {
     let _serial = serial(seconds(240));
@@ -229,7 +240,11 @@ fn rotation_after_an_upgrade_shuts_out_only_the_gateways_of_the_former_release()
 
     upgrade(&mut cluster, 0, false);
     goes_on("upgraded");
-    assert!(old.connect().run("SET k v").is_ok());
+    let mut at_old = logged_in(old.port(), "ann one");
+    assert!(at_old.run("SET k v").is_ok());
+    replace_secret_by_a_removal(&mut cluster);
+    goes_on("removed");
+    assert!(at_old.run("SET k v").is_ok());
     let status = |cluster: &Cluster| cluster.connect(0).run("RAFT.STATUS").text();
     assert!(
         status(&cluster).contains("RAFT.ROTATE_SECRET") && cluster.field(0, "raft_trusts_gateways") == "yes"
@@ -237,6 +252,8 @@ fn rotation_after_an_upgrade_shuts_out_only_the_gateways_of_the_former_release()
 
     assert!(cluster.connect(0).run("RAFT.ROTATE_SECRET").is_ok());
     goes_on("rotated");
+    replace_secret_by_a_removal(&mut cluster);
+    goes_on("removed-again");
     crate::gateway::wait_health(&old, "upgrade this gateway");
     assert!(
         !status(&cluster).contains("RAFT.ROTATE_SECRET") && cluster.field(0, "raft_trusts_gateways") == "no"

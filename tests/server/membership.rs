@@ -1,5 +1,6 @@
 //! Nodes join, leave, move and are replaced while clients run that tolerate no errors.
 
+use crate::rotation::{secret, wait_for_end_of_secret};
 use cluster::strict::{Manner, Strict, verify, without_errors};
 use cluster::{CALM, can_mount, require, seconds, serial, wait_for};
 use cluster::{Client, Cluster, Fault, Options, Server, Setup, Value};
@@ -141,6 +142,13 @@ fn a_node_that_is_down_is_removed_and_learns_of_it_when_it_comes_back() {
     let reply = remove(&cluster, leader, id);
     assert!(reply.is_ok(), "{reply}");
     wait_members(&cluster, &[leader, third], 2);
+    // Its secret counts no longer, and the members that tell it have restarted since.
+    wait_for_end_of_secret(&cluster, &[leader, third], secret(&cluster, follower));
+    for node in [leader, third] {
+        cluster.kill(node);
+        cluster.restart(node);
+    }
+    let leader = cluster.leader();
     let term = cluster.number(leader, "raft_current_term");
     cluster.restart(follower);
     wait_state(&cluster, follower, "removed");

@@ -12,7 +12,7 @@ fn proxying() -> Cluster {
     Cluster::start_with(&Options { module_arguments, ..Options::default() })
 }
 
-fn secret(cluster: &Cluster, node: usize) -> [u8; 32] {
+pub fn secret(cluster: &Cluster, node: usize) -> [u8; 32] {
     Reader::open(&cluster.log_directory(node)).unwrap().meta().secret
 }
 
@@ -27,13 +27,13 @@ fn rotate(cluster: &Cluster, node: usize) {
     wait_for("a rotation", 2 * PATIENCE, || ask(cluster, node) == "OK");
 }
 
-/// Waits until all nodes have one secret that is not `former`.
-fn wait_for_new_secret(cluster: &Cluster, former: [u8; 32]) -> [u8; 32] {
+/// Waits until these nodes have one secret that is not `former`, and returns it.
+pub fn wait_for_end_of_secret(cluster: &Cluster, nodes: &[usize], former: [u8; 32]) -> [u8; 32] {
     let mut new = former;
     wait_for("one new secret on all nodes", PATIENCE, || {
-        new = secret(cluster, 0);
+        new = secret(cluster, nodes[0]);
         let is_settled = |node: usize| !cluster.log_directory(node).join("ROTATION").exists();
-        new != former && (0..3).all(|node| is_settled(node) && secret(cluster, node) == new)
+        new != former && nodes.iter().all(|&node| is_settled(node) && secret(cluster, node) == new)
     });
     new
 }
@@ -115,7 +115,7 @@ fn a_rotation_waits_for_a_member_that_is_down_and_outlasts_its_leader() {
     });
     assert_eq!(secret(&cluster, leader), first);
     cluster.restart(follower);
-    let second = wait_for_new_secret(&cluster, first);
+    let second = wait_for_end_of_secret(&cluster, &[0, 1, 2], first);
 
     // A blocked client of each node holds the rotation for a moment, with both secrets in force.
     cluster.wait_voting(3);
@@ -134,10 +134,40 @@ fn a_rotation_waits_for_a_member_that_is_down_and_outlasts_its_leader() {
     load.wait_for_more(20);
     cluster.restart(leader);
     rotate(&cluster, leader);
-    wait_for_new_secret(&cluster, second);
+    wait_for_end_of_secret(&cluster, &[0, 1, 2], second);
     let joiner = cluster.grow();
     wait_for("a new node", 2 * PATIENCE, || cluster.join(joiner, leader).is_ok());
     cluster.wait_voting(4);
     drop(others);
     cluster.finish(load);
+}
+
+#[test]
+fn rotation_after_a_removal_waits_for_a_witness_that_is_down_and_keeps_no_node_from_joining() {
+    let _serial = serial(seconds(400));
+    let mut cluster = Cluster::start_with(&Options { size: 3, ..Options::default() });
+    cluster.calm();
+    cluster.transfer(0);
+    let witness = cluster.grow();
+    let given = cluster.server_at(witness).setup().module.iter().flatten().cloned();
+    let arguments = given.chain(["witness=yes".into()]).collect();
+    cluster.kill(witness);
+    cluster.server(witness).set_module_arguments(arguments);
+    cluster.restart(witness);
+    assert!(cluster.join(witness, 0).is_ok());
+    cluster.wait_voting(4);
+    let first = secret(&cluster, 0);
+
+    cluster.kill_noticed(witness);
+    crate::membership::remove_amid_elections(vec![cluster.port(0)], &cluster.id(2).to_string());
+    wait_for("the removal", PATIENCE, || cluster.field(2, "raft_state") == "removed");
+    assert_eq!(cluster.field(0, "raft_secret_rotating"), "yes");
+    let joined = cluster.join(2, 0);
+    assert!(joined.is_ok(), "{joined}");
+    assert_eq!(secret(&cluster, 0), first);
+
+    cluster.restart(witness);
+    wait_for_end_of_secret(&cluster, &[0, 1, 2, witness], first);
+    cluster.wait_voting(4);
+    wait_for("the end of the rotation", PATIENCE, || cluster.field(0, "raft_secret_rotating") == "no");
 }

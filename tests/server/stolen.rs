@@ -1,14 +1,19 @@
 //! The rows of the table of stolen things in `docs/security.md`. The thief is this file, and speaks as a gateway does.
 //! `monitoring.rs` tries the password for monitoring.
 
+use crate::gateway::forwarding;
 use crate::gateway_logins::{GATEWAY, logged_in, protected};
-use cluster::{Cluster, Connection, PATIENCE, Value, seconds, serial, wait_for};
+use crate::membership::remove_amid_elections;
+use crate::rotation::{secret, wait_for_end_of_secret};
+use cluster::{Cluster, Connection, Options, PATIENCE, Value, seconds, serial, wait_for};
 use redisraft_model::shared_config::rules;
 use redisraft_model::tap::{Grant, Heard, Interest, Listens, Question, SecretUpdate, TapResponse};
 use redisraft_model::tickets::{self, Credential, Presented, Ticket, Wallet};
+use redisraft_net::fuzz::Dialled;
 use redisraft_net::{ForwardedSession, PeerIdentity, admission};
-use redisraft_storage::log::Reader;
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 fn bytes(value: &Value) -> &[u8] {
     let Value::Bulk(bytes) = value else { panic!("{value}") };
@@ -31,10 +36,6 @@ fn victim() -> (Cluster, Connection) {
         assert!(admin.run(line).is_ok());
     }
     (cluster, admin)
-}
-
-fn secret(cluster: &Cluster) -> [u8; 32] {
-    Reader::open(&cluster.log_directory(0)).unwrap().meta().secret
 }
 
 struct Thief {
@@ -140,7 +141,7 @@ fn password_of_a_gateway_gives_no_key_no_message_no_hash_and_no_secret() {
     let mut thief = Thief::with_password_of_gateway(&cluster);
     assert!(contains(&thief.first, b"%R~reports:*"), "a gateway checks the rights of its clients");
     assert!(
-        !contains(&thief.first, &secret(&cluster)[16..])
+        !contains(&thief.first, &secret(&cluster, 0)[16..])
             && !contains(&thief.first, &rules::of_password(b"admin"))
     );
     let as_of_former_release = logged_in(thief.port, GATEWAY).run("RAFT.TAP 1 0 0 0 0 0 0 1 0 0 0");
@@ -212,8 +213,40 @@ fn ticket_of_a_gateway_is_no_secret_and_the_disk_of_a_node_gives_everything_unti
         forward(thief.port, outline.id, &Credential::Secret(identity), &session_of("default"))
     };
     assert!(as_member(thief.grant.ticket).is_err());
-    let stolen = secret(&cluster);
+    let stolen = secret(&cluster, 0);
     assert_eq!(as_member(stolen).unwrap().run("GET salary").text(), "100");
     assert!(admin.run("RAFT.ROTATE_SECRET").is_ok());
     assert!(as_member(stolen).is_err() && thief.forward(ForwardedSession::publisher()).is_err());
+}
+
+#[test]
+fn disk_of_a_removed_node_gives_no_access_to_the_cluster() {
+    let _serial = serial(seconds(120));
+    let mut cluster = forwarding(Options { size: 2, ..Options::default() });
+    cluster.calm();
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let (port, id, removed) = (cluster.port(leader), cluster.id(leader), cluster.id(follower));
+    let stolen = PeerIdentity {
+        cluster_id: cluster.field(leader, "raft_dbid"),
+        node_id: id + 1,
+        secret: secret(&cluster, follower),
+        other_secret: None,
+    };
+    let forwards = || forward(port, id, &Credential::Secret(stolen.clone()), &session_of("default")).is_ok();
+    let is_peer = || {
+        let (mut link, hello) = Dialled::new(stolen.clone(), id);
+        let mut socket = TcpStream::connect(("127.0.0.1", port + 10_000)).unwrap();
+        let (mut unsent, mut buffer) = (Ok(hello), [0; 1024]);
+        while let (Ok(bytes), false) = (&unsent, link.is_up()) {
+            socket.write_all(bytes).unwrap();
+            let length = socket.read(&mut buffer).unwrap();
+            unsent = if length == 0 { Err("closed".into()) } else { link.receive(&buffer[..length]) };
+        }
+        link.is_up()
+    };
+    assert!(forwards() && is_peer());
+    remove_amid_elections(vec![port], &removed.to_string());
+    wait_for_end_of_secret(&cluster, &[leader], stolen.secret);
+    wait_for("the end of the secret", PATIENCE, || !forwards() && !is_peer());
+    assert_eq!(cluster.field(leader, "raft_trusts_gateways"), "no");
 }

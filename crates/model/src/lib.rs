@@ -28,6 +28,7 @@ pub mod limits;
 pub mod links;
 pub mod records;
 pub mod replies;
+pub mod secret_label;
 pub mod server;
 pub mod settings;
 pub mod shared_config;

@@ -14,14 +14,14 @@
 //!   not read.
 //!
 //! Release 0.6.0 gives the secret itself to gateways. So members go on doing that until the secret has been
-//! [reserved](reserve) for them.
+//! [reserved](crate::secret_label::Label::is_reserved) for them.
 
 use crate::links::PeerIdentity;
 use crate::records::origin::lasting_part;
 use crate::shared_config::{Change, User, Word, rules};
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_consensus::Index;
-use redisraft_storage::limits::{SECRET_BYTES, Secret};
+use redisraft_storage::limits::Secret;
 use redisraft_text::{hex, number};
 use sha2::Sha256;
 use std::collections::BTreeMap;
@@ -33,10 +33,8 @@ pub type Ticket = [u8; 32];
 pub const MISSING: Ticket = [0; 32];
 /// The first word of the tickets in `RAFT.FORWARD` and `RAFT.TAP`. No user has a name with a blank.
 pub const VERB: &[u8] = b"raft tickets";
-/// A secret is reserved for members if its bytes from here on are a checksum of the others.
-const CHECKSUM_AT: usize = SECRET_BYTES - 3;
 
-fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
+pub(crate) fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     for part in parts {
         mac.update(&(part.len() as u64).to_le_bytes());
@@ -47,17 +45,6 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
 
 fn short(mac: [u8; 32]) -> u64 {
     u64::from_le_bytes(mac[..8].try_into().expect("eight bytes"))
-}
-
-/// Marks a new secret as one that members keep to themselves. The mark travels and is stored wherever the secret is.
-pub fn reserve(mut secret: Secret) -> Secret {
-    let checksum = mac(&secret[..CHECKSUM_AT], &[b"reserved"]);
-    secret[CHECKSUM_AT..].copy_from_slice(&checksum[..SECRET_BYTES - CHECKSUM_AT]);
-    secret
-}
-
-pub fn is_reserved(secret: &Secret) -> bool {
-    reserve(*secret) == *secret
 }
 
 /// The name by which a gateway knows a secret that it lacks. [`crate::tap::name_of`] proves that one has the secret.
@@ -264,13 +251,6 @@ pub enum Verdict {
 mod tests {
     use super::*;
     use crate::records::origin::successor;
-
-    #[test]
-    fn reserving_a_secret_keeps_its_history() {
-        let reserved = reserve([1; 32]);
-        assert!(is_reserved(&reserved) && !is_reserved(&[1; 32]));
-        assert_eq!(lasting_part(&reserved), lasting_part(&[1; 32]));
-    }
 
     #[test]
     fn ticket_depends_on_secret_user_and_life() {

@@ -90,7 +90,7 @@ use redisraft_storage::log::{Entry, HardState, Secrets};
 use redisraft_storage::snapshot::About;
 use repair::Repair;
 use replication::LocalServer;
-use rotation::Rotation;
+use rotation::{Removals, Rotation};
 use shared_config::{Ledger, Sharing};
 use snapshots::Snapshots;
 
@@ -142,6 +142,7 @@ pub struct Node {
     /// The secret that this node uses.
     secret: Vec<u8>,
     rotation: Rotation,
+    removals: Removals,
     settings: Arc<Settings>,
     raft: Raft,
     membership: ClusterMembership,
@@ -208,6 +209,7 @@ impl Node {
             rotation: Rotation::new(Secrets::One(
                 start.secret[..].try_into().expect("the length of a secret"),
             )),
+            removals: Removals::default(),
             secret: start.secret,
             settings: start.settings,
             raft: if is_witness { raft.into_witness() } else { raft },

@@ -6,7 +6,6 @@ use redisraft_model::status::latencies::Times;
 use redisraft_model::status::{
     Connection, HandoverStatus, Latency, LogStatus, MemberStatus, StageLatencies, State, Status,
 };
-use redisraft_model::tickets;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -238,10 +237,9 @@ impl Node {
             may_be_clone: self.clones.may_be_clone(),
             addresses: Some(self.membership.own_addresses.clone()),
             join_blocker: String::new(),
-            is_rotating_secret: self.rotation.secrets().other().is_some(),
+            is_rotating_secret: self.rotation.secrets().other().is_some() || self.owes_rotation(),
             has_former_member: self.has_former_member(world),
-            trusts_gateways: self.has_former_member(world)
-                || !tickets::is_reserved(&self.rotation.secrets().used()),
+            trusts_gateways: self.has_former_member(world) || !self.rotation.label().is_reserved,
             term: self.raft.term(),
             vote: self.raft.vote(),
             leader_id: leader,

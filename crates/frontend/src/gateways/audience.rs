@@ -5,6 +5,7 @@
 use super::tickets::Users;
 use crate::keyspace::Commands;
 use redisraft_model::links::PeerIdentity;
+use redisraft_model::secret_label::Label;
 use redisraft_model::shared_config::Word;
 use redisraft_model::status::Status;
 use redisraft_model::tap::{self, Anonymous, Grant, Heard, Question, SecretUpdate, TapResponse};
@@ -33,7 +34,7 @@ pub struct Member<'a, S> {
 
 impl<S> Member<'_, S> {
     fn gives_away(&self, secret: &Secret) -> bool {
-        self.status.has_former_member || !tickets::is_reserved(secret)
+        self.status.has_former_member || !Label::of(secret).is_reserved
     }
 }
 

@@ -50,6 +50,20 @@ impl History {
         !is_member && (given_out || decided.any(|m| m.0.contains_key(&id)))
     }
 
+    /// All nodes for which [`Self::was_removed`] holds.
+    pub fn removed_ids(&self, committed: Index) -> BTreeSet<NodeId> {
+        let decided = self.entries.iter().filter(|(index, _)| *index > 0 && *index <= committed);
+        let Some((_, present)) = decided.clone().next_back() else { return BTreeSet::new() };
+        let given_out = self.used_ids.iter().filter(|_| self.snapshot_index <= committed);
+        let named = decided.flat_map(|(_, members)| members.0.keys());
+        given_out.chain(named).copied().filter(|id| !present.0.contains_key(id)).collect()
+    }
+
+    /// A value that changes whenever [`Self::removed_ids`] does, and is cheap to find.
+    pub fn revision(&self, committed: Index) -> (Index, Index) {
+        (self.current(committed)[0].0.min(committed), self.snapshot_index.min(committed))
+    }
+
     /// Whether any membership, committed or not, has named node `id`.
     pub fn has_named(&self, id: NodeId) -> bool {
         self.used_ids.contains(&id) || self.entries.iter().any(|(_, members)| members.0.contains_key(&id))

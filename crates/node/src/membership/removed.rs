@@ -3,6 +3,9 @@
 //! A node may be down or cut off when its removal is committed. So every member sends it `YouWereRemoved`, both at
 //! once and whenever the node makes contact later. A committed removal is final, because ids are never reused. Frames
 //! of a removed node have no other effect.
+//!
+//! The cluster then replaces its secret (`rotation/`), and the node's links no longer come up. From then on the
+//! handshake itself tells it (`net/handshake.rs`).
 
 use super::Effect;
 use super::history::History;

@@ -1,9 +1,11 @@
 //! What a rotation needs of its surroundings, and how a secret is named and sealed.
 
 use crate::frames::{PublicKey, Sealed};
+use redisraft_consensus::NodeId;
 use redisraft_storage::limits::Secret;
 use redisraft_storage::log::Secrets;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 
 /// One half of a key exchange.
 pub trait KeyShare: Send {
@@ -24,6 +26,8 @@ pub trait Keyring {
     fn take_stored(&mut self) -> Option<Result<(), String>>;
     /// Whether a forwarded command or transaction still depends on a proof of the secret that was used before.
     fn forwards_under_former_secret(&self) -> bool;
+    /// Lets the links tell these nodes that they were removed, under each secret that this node has used before.
+    fn bid_farewell(&mut self, removed: BTreeSet<NodeId>);
 }
 
 /// Tells secrets apart, and does not help to find one.

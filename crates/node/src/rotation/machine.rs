@@ -5,7 +5,7 @@ use crate::frames::{PublicKey, RotationFrame, Sealed, SecretNames};
 use redisraft_consensus::{NodeId, Term};
 use redisraft_model::bridge::{Answer, RequestId};
 use redisraft_model::records::origin;
-use redisraft_model::tickets;
+use redisraft_model::secret_label::Label;
 use redisraft_storage::log::Secrets;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,8 +30,12 @@ pub(super) struct View<'a> {
     pub knows_all_members: bool,
     /// The other members with their addresses, also one whose removal is not committed.
     pub others: BTreeMap<NodeId, &'a str>,
-    /// A secret that is made now is kept from gateways.
+    /// A secret that is made for an administrator now is kept from gateways.
     pub reserves_secret: bool,
+    /// How many removals are committed, as in a [`Label`].
+    pub removals: u8,
+    /// A rotation that nobody has asked for would disturb nothing now.
+    pub may_rotate_unasked: bool,
     pub now_us: u64,
     /// Frames are repeated this often.
     pub period_us: u64,
@@ -59,11 +63,15 @@ struct Leading {
     wishes: BTreeMap<EditId, Wish>,
     results: VecDeque<(EditId, String)>,
     held: BTreeMap<NodeId, SecretNames>,
+    /// A rotation is owed, and begins when all members have answered since the last repeat.
+    is_calling_roll: bool,
 }
 
 pub(crate) struct Rotation {
     /// As they are on disk.
     secrets: Secrets,
+    /// That of the secret in use.
+    label: Label,
     changed_us: u64,
     storing: Option<Secrets>,
     /// The last write has found the disk full, which has been logged.
@@ -91,6 +99,7 @@ impl Rotation {
     pub fn new(secrets: Secrets) -> Rotation {
         Rotation {
             secrets,
+            label: Label::of(&secrets.used()),
             changed_us: 0,
             storing: None,
             has_failed: false,
@@ -106,13 +115,20 @@ impl Rotation {
         self.secrets
     }
 
+    pub fn label(&self) -> Label {
+        self.label
+    }
+
     /// Whether this node holds two secrets, or is about to.
     pub fn is_under_way(&self) -> bool {
         self.storing.is_some() || self.secrets.other().is_some()
     }
 
     pub fn has_work(&self) -> bool {
-        self.is_under_way() || !self.requests.is_empty() || !self.leading.wishes.is_empty()
+        self.is_under_way()
+            || !self.requests.is_empty()
+            || !self.leading.wishes.is_empty()
+            || self.leading.is_calling_roll
     }
 
     pub fn deadline_us(&self) -> u64 {
@@ -210,6 +226,7 @@ impl Rotation {
             }
         );
         (self.secrets, self.changed_us) = (stored, view.now_us);
+        self.label = Label::of(&stored.used());
         true
     }
 
@@ -337,11 +354,34 @@ impl Rotation {
         self.send(member, RotationFrame::Order { term: view.term, from: held, to: own, sealed });
     }
 
+    /// Whether a removed node may know the secret in use.
+    fn is_owed(&self, view: &View) -> bool {
+        self.label.removals != view.removals
+    }
+
+    /// Begins a rotation that is owed if all members have answered in the period that ends now. Else asks them again.
+    fn call_roll(&mut self, keyring: &mut dyn Keyring, view: &View, have_all_answered: bool) {
+        self.leading.held.clear();
+        if std::mem::replace(&mut self.leading.is_calling_roll, true) && have_all_answered {
+            return self.begin(keyring, view);
+        }
+        view.others.keys().for_each(|id| self.send(*id, RotationFrame::Ask { term: view.term }));
+    }
+
     fn lead(&mut self, keyring: &mut dyn Keyring, view: &View, is_due: bool) {
         let own = self.names();
         let has_reported =
             |id: &NodeId| self.leading.held.get(id).is_some_and(|held| has_followed(own, *held));
         let awaited: Vec<NodeId> = view.others.keys().copied().filter(|id| !has_reported(id)).collect();
+        let is_idle = !self.is_under_way() && self.leading.wishes.is_empty();
+        if is_idle && self.is_owed(view) && view.may_rotate_unasked {
+            if is_due || !self.leading.is_calling_roll {
+                self.repeat_us = view.now_us + view.period_us;
+                self.call_roll(keyring, view, awaited.is_empty());
+            }
+            return;
+        }
+        self.leading.is_calling_roll = false;
         if self.storing.is_none() && awaited.is_empty() {
             return self.take_step(keyring, view);
         }
@@ -375,7 +415,10 @@ impl Rotation {
         self.leading.wishes.values_mut().for_each(|wish| *wish = served());
         let old = self.secrets.used();
         let new = origin::successor(&old, keyring.random());
-        let new = if view.reserves_secret { tickets::reserve(new) } else { new };
+        // Only an administrator ends the trust in gateways. A rotation that is not owed was promised to one.
+        let is_unasked = self.leading.wishes.is_empty() && self.is_owed(view);
+        let is_reserved = if is_unasked { self.label.is_reserved } else { view.reserves_secret };
+        let new = Label { is_reserved, removals: view.removals }.put_on(new);
         self.store(keyring, Secrets::Prepared { old, new });
     }
 

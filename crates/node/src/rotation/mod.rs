@@ -1,4 +1,4 @@
-//! Replaces the cluster's secret while the cluster serves: `RAFT.ROTATE_SECRET`.
+//! Replaces the cluster's secret while the cluster serves: after each removal, and at `RAFT.ROTATE_SECRET`.
 //!
 //! Each node goes through the stages of [`Secrets`]: `One`, `Prepared`, `Switched`, and `One` again. The leader takes
 //! the first step at once, and each later step when every member has reported that the previous stage is on its disk.
@@ -8,6 +8,14 @@
 //! * N21 Every member accepts the secret that any member uses.
 //! * N22 A request is answered with success only when all members hold nothing but a secret that was made after it.
 //! * N23 A new secret leaves a node only encrypted for one member, or in the invitation of a joining node.
+//!
+//! # After a removal
+//!
+//! A secret's label (`model/secret_label.rs`) says how many nodes had been removed when it was made. A leader that
+//! counts more owes a rotation, so neither a restart nor an election can lose one. It begins when all members have
+//! answered within one period, since no node can be added until it ends. It also waits for other changes of the members,
+//! for a restore, and for the upgrade of members of the last release, which could not tell a removed node of its removal
+//! afterwards. Such a rotation leaves the trust in gateways as it is.
 //!
 //! # Why N21 holds
 //!
@@ -38,11 +46,19 @@ pub(super) use machine::Rotation;
 use crate::frames::{Frame, RotationFrame};
 use crate::{Node, World};
 use machine::{Effect, View};
-use redisraft_consensus::{NodeId, Role};
+use redisraft_consensus::{Index, NodeId, Role};
 use redisraft_model::bridge::{Answer, RequestId};
-use redisraft_model::tickets;
 use redisraft_net::PROTOCOL_VERSION;
 use redisraft_storage::log::Secrets;
+
+/// The number of removed nodes, as far as this node has committed.
+#[derive(Default)]
+pub(super) struct Removals {
+    /// As in a label.
+    count: u8,
+    /// The revision of the history at which they were counted. `None` if the links must be told again.
+    counted_at: Option<(Index, Index)>,
+}
 
 impl Node {
     /// Continues with the secrets that the log's directory holds. Call it before the first turn.
@@ -66,9 +82,41 @@ impl Node {
     }
 
     pub(super) fn pump_rotation<W: World>(&mut self, world: &mut W) {
-        if self.rotation.has_work() {
+        self.count_removals(world);
+        if self.rotation.has_work() || self.owes_rotation() {
             self.rotate(world, Rotation::turn);
         }
+    }
+
+    fn count_removals<W: World>(&mut self, world: &mut W) {
+        let (history, Some(keyring)) = (&self.membership.history, world.keyring()) else { return };
+        let revision = Some(history.revision(self.committed));
+        if self.removals.counted_at != revision {
+            let removed = history.removed_ids(self.committed);
+            self.removals = Removals { count: removed.len() as u8, counted_at: revision };
+            keyring.bid_farewell(removed);
+        }
+    }
+
+    fn knows_all_members(&self) -> bool {
+        self.raft.role() == Role::Leader && self.raft.own_term_committed()
+    }
+
+    /// Whether this node leads, and a removed node may know the secret that it uses.
+    pub(super) fn owes_rotation(&self) -> bool {
+        self.rotation.label().removals != self.removals.count && self.knows_all_members()
+    }
+
+    /// Whether a rotation that nobody has asked for would disturb nothing now.
+    fn may_rotate_unasked<W: World>(&self, world: &W) -> bool {
+        let runs_restore = |id: &NodeId| !self.job_token_of(*id).is_empty();
+        self.membership.is_at_rest()
+            && self.are_all_upgraded(world)
+            && !self.members().0.keys().any(runs_restore)
+    }
+
+    fn are_all_upgraded<W: World>(&self, world: &W) -> bool {
+        self.members().0.keys().all(|id| *id == self.id || world.peer_version(*id) == PROTOCOL_VERSION)
     }
 
     pub(super) fn has_former_member<W: World>(&self, world: &W) -> bool {
@@ -77,14 +125,14 @@ impl Node {
 
     /// Whether a new secret is kept from gateways. A silent member changes nothing about that.
     fn reserves_secret<W: World>(&self, world: &W) -> bool {
-        let is_current = |id: &NodeId| *id == self.id || world.peer_version(*id) == PROTOCOL_VERSION;
-        match tickets::is_reserved(&self.rotation.secrets().used()) {
+        match self.rotation.label().is_reserved {
             true => !self.has_former_member(world),
-            false => self.members().0.keys().all(is_current),
+            false => self.are_all_upgraded(world),
         }
     }
 
     fn rotate<W: World>(&mut self, world: &mut W, step: impl FnOnce(&mut Rotation, &mut dyn Keyring, &View)) {
+        self.count_removals(world);
         let (raft, history) = (&self.raft, &self.membership.history);
         let members = history.current(self.committed).iter().flat_map(|(_, members)| &members.0);
         let view = View {
@@ -93,9 +141,11 @@ impl Node {
             leader: raft.leader(),
             // META is written before the entries of its term.
             is_term_durable: raft.term_at(raft.durable()) == Some(raft.term()),
-            knows_all_members: raft.role() == Role::Leader && raft.own_term_committed(),
+            knows_all_members: self.knows_all_members(),
             others: members.filter(|(id, _)| **id != self.id).map(|(id, it)| (*id, &*it.address)).collect(),
             reserves_secret: self.reserves_secret(world),
+            removals: self.removals.count,
+            may_rotate_unasked: self.may_rotate_unasked(world),
             now_us: world.now_us(),
             period_us: self.settings.request_timeout_ms * 1000,
         };
@@ -110,6 +160,8 @@ impl Node {
         }
         if self.rotation.secrets() != before {
             self.secret = self.rotation.secrets().used().to_vec();
+            self.removals.counted_at = None;
+            self.count_removals(world);
             self.report_now(world);
         }
     }

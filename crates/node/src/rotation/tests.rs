@@ -8,6 +8,7 @@ use redisraft_consensus::random::split_mix;
 use redisraft_consensus::{NodeId, Term};
 use redisraft_model::bridge::{Answer, RequestId};
 use redisraft_model::records::origin;
+use redisraft_model::secret_label::Label;
 use redisraft_storage::limits::Secret;
 use redisraft_storage::log::Secrets;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,8 @@ impl Keyring for Disk {
     fn forwards_under_former_secret(&self) -> bool {
         self.forwards
     }
+
+    fn bid_farewell(&mut self, _: BTreeSet<NodeId>) {}
 }
 
 struct Member {
@@ -86,6 +89,10 @@ struct Cluster {
     seen: BTreeSet<Secret>,
     seen_before: Vec<BTreeSet<Secret>>,
     answers: BTreeMap<RequestId, Answer>,
+    removals: u8,
+    /// The secrets that removed nodes may know.
+    lost: BTreeSet<Secret>,
+    is_busy: bool,
 }
 
 impl Cluster {
@@ -102,6 +109,9 @@ impl Cluster {
             seen: [FIRST].into(),
             seen_before: Vec::new(),
             answers: BTreeMap::new(),
+            removals: 0,
+            lost: BTreeSet::new(),
+            is_busy: false,
         }
     }
 
@@ -119,13 +129,15 @@ impl Cluster {
                 .map(|other| (*other as NodeId, "h:1"))
                 .collect(),
             reserves_secret: true,
+            removals: self.removals,
+            may_rotate_unasked: !self.is_busy,
             now_us: self.now_us,
             period_us: PERIOD_US,
         };
         if let Some((from, frame)) = frame {
             rotation.receive(disk, &view, from as NodeId, frame);
         }
-        if rotation.has_work() {
+        if rotation.has_work() || *leads && rotation.label().removals != self.removals {
             rotation.turn(disk, &view);
         }
         assert!(rotation.deadline_us() > self.now_us, "the thread would turn in a loop");
@@ -175,6 +187,12 @@ impl Cluster {
         self.seen_before.push(self.seen.clone());
         rotation.request(disk, request_id, self.now_us);
         request_id
+    }
+
+    /// A fourth node, which has been given every secret, is removed.
+    fn remove(&mut self) {
+        self.removals += 1;
+        self.lost.extend(&self.seen);
     }
 
     fn restart(&mut self, node: usize) {
@@ -228,6 +246,7 @@ impl Cluster {
             self.held()
         );
         assert!(self.members.iter().all(|member| !member.rotation.has_work()));
+        assert!(!self.lost.contains(&self.held()[0].used()), "a removed node knows the secret");
     }
 
     fn assert_refused(&self, request_id: RequestId, reason: &str) {
@@ -250,6 +269,7 @@ fn no_order_of_events_leaves_a_member_out() {
                 0 => cluster.elect(node),
                 1 => cluster.restart(node),
                 2 | 3 => drop(cluster.request(node)),
+                4 => cluster.remove(),
                 other if other % 8 == 0 => cluster.write(node),
                 other if other % 8 == 1 && below(sloth) == 0 => cluster.learn_term(node),
                 other if other % 8 == 2 && below(sloth) == 0 => {
@@ -355,6 +375,47 @@ fn a_rotation_that_waits_is_not_promised_to_a_later_request() {
     cluster.assert_settled();
     let new = cluster.held()[2].used();
     assert!(new != FIRST && origin::successor(&FIRST, new) == new, "external replicas go on");
+}
+
+#[test]
+fn rotation_after_a_removal_begins_only_when_all_members_are_up_together_and_nothing_else_goes_on() {
+    let mut cluster = Cluster::new();
+    cluster.remove();
+    for (up, is_busy) in [(&NODES[..], true), (&[0, 1], false), (&[0], false), (&[0, 2], false)] {
+        cluster.is_busy = is_busy;
+        cluster.run(up, 1_000_000);
+        assert!(
+            cluster.members.iter().all(|member| !member.rotation.is_under_way()),
+            "a node could be added"
+        );
+        assert_eq!(cluster.held(), [Secrets::One(FIRST); 3]);
+    }
+    cluster.run(&NODES, 1_000_000);
+    cluster.assert_settled();
+    assert_eq!(cluster.seen.len(), 2, "one rotation is enough");
+}
+
+#[test]
+fn rotation_after_a_removal_outlasts_any_step_and_leaves_the_trust_in_gateways_as_it_is() {
+    for (steps, next, is_reserved) in
+        (0..=8).flat_map(|steps| [(steps, 1, false), (steps, 2, false), (steps, 2, true)])
+    {
+        let mut cluster = Cluster::new();
+        if is_reserved {
+            cluster.request(0);
+            cluster.run(&NODES, 1_000_000);
+        }
+        cluster.remove();
+        for _ in 0..steps {
+            let before = cluster.held();
+            cluster.run_until(&NODES, 1_000_000, |cluster| cluster.held() != before);
+        }
+        NODES.into_iter().for_each(|node| cluster.restart(node));
+        cluster.elect(next);
+        cluster.run(&NODES, 2_000_000);
+        cluster.assert_settled();
+        assert_eq!(Label::of(&cluster.held()[0].used()), Label { is_reserved, removals: 1 });
+    }
 }
 
 #[test]

@@ -3,10 +3,12 @@
 use super::world::RealWorld;
 use crate::frames::PublicKey;
 use crate::rotation::{KeyShare, Keyring};
+use redisraft_consensus::NodeId;
 use redisraft_model::bridge::ToMain;
-use redisraft_net::PeerIdentity;
+use redisraft_net::{Farewells, PeerIdentity};
 use redisraft_storage::limits::Secret;
 use redisraft_storage::log::Secrets;
+use std::collections::BTreeSet;
 
 impl KeyShare for redisraft_net::KeyShare {
     fn public(&self) -> PublicKey {
@@ -49,5 +51,10 @@ impl Keyring for RealWorld {
 
     fn forwards_under_former_secret(&self) -> bool {
         self.links.forwards_under_former_secret()
+    }
+
+    fn bid_farewell(&mut self, removed: BTreeSet<NodeId>) {
+        let former_secrets = self.log.as_ref().expect("a node has a log").former_secrets().to_vec();
+        self.links.set_farewells(Farewells { removed, former_secrets });
     }
 }

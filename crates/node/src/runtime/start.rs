@@ -17,6 +17,7 @@ use mio::Waker;
 use redisraft_consensus::{EntryMeta, NodeId, Position};
 use redisraft_model::bridge::{Answer, RequestId, Restored, ToMain};
 use redisraft_model::cluster::members::{Member, Members};
+use redisraft_model::secret_label::Label;
 use redisraft_model::server::capabilities::Capabilities;
 use redisraft_model::settings::ShareConfig;
 use redisraft_model::shared_config::{self, ToServer};
@@ -257,7 +258,7 @@ impl Runtime {
         let id = self.own_id();
         let cluster_id = cluster_id.unwrap_or_else(|| random_hex(16));
         let members = Members(BTreeMap::from([(id, member)]));
-        (Identity { cluster_id, node_id: id, secret: redisraft_model::tickets::reserve(secret) }, members)
+        (Identity { cluster_id, node_id: id, secret: Label::FIRST.put_on(secret) }, members)
     }
 
     /// Creates a cluster with this node as its only member. If the server holds data, a dump is made first, and
