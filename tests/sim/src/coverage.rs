@@ -229,6 +229,7 @@ pub const OF_FEATURES: &[(Feature, &[&str])] = &[
             "server with a lease and a node that stands still",
         ],
     ),
+    (Feature::Secrets, &["secret replaced"]),
     (
         Feature::Readonly,
         &[

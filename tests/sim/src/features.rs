@@ -66,6 +66,7 @@ features! {
     Defects, "defects", 300, "writes that fail or crash on the servers that are fed them";
     Zones, "zones", 300, "members and gateways in three zones, and clients that read at followers";
     Dumps, "dumps", 300, "servers that write dumps which they cannot load";
+    Secrets, "secrets", 600, "a secret that is replaced after each removal";
 }
 
 /// The pairs that cannot be on together, and why. A seed that draws both keeps the first.

@@ -9,6 +9,7 @@ use redisraft_consensus::NodeId;
 use redisraft_model::bridge::{AdminRequest, Answer, ToNode};
 use redisraft_model::cluster::members::Members;
 use redisraft_node::Fatal;
+use redisraft_storage::log::Secrets;
 
 /// Pause before somebody else is asked.
 const RETRY_US: u64 = 200_000;
@@ -99,7 +100,7 @@ impl Simulation {
         if is_crashing || machine.process_of(life).is_none_or(|process| process.node.is_some()) {
             return;
         }
-        let Answer::Added { id, members, .. } = answer else {
+        let Answer::Added { id, members, secret, .. } = answer else {
             return self.join_after(RETRY_US, joiner, life);
         };
         crate::trace::set_machine(joiner);
@@ -108,6 +109,12 @@ impl Simulation {
             coverage::mark("node in memory came back as another");
         }
         let now_us = self.queue.now_us();
+        let secrets = Secrets::One(secret[..].try_into().expect("the length of a secret"));
+        machine
+            .process
+            .iter_mut()
+            .flat_map(|it| &mut it.world.secrets)
+            .for_each(|kept| kept.hold(id, secrets));
         let created = machine.create_log(&self.plan, id, None).map_err(Into::into);
         let created =
             created.and_then(|mut store| Ok((machine.create_snapshots(&self.plan, &mut store)?, store)));

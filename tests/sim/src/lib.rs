@@ -42,7 +42,7 @@
 //!
 //! * The server itself and the FFI (`tests/server/`), and so the import and the takeover of a live server.
 //! * Sockets and handshakes (`crates/net/tests/link/`, and the fuzz target `handshake`).
-//! * A rotation of the secret. `node/rotation/tests.rs` draws its frames, crashes and leaders.
+//! * `RAFT.ROTATE_SECRET`, and a disk that refuses a secret. `node/rotation/tests.rs` draws those.
 //! * External replicas (the crate `replicas`), Sentinel, and the views such as `INFO` and `CLUSTER`.
 //! * The connections of `net/forwarding/` and `net/client/`, of which there are only models.
 //! * Long pipelines and replies, and so the flow control of forwarding. The cache of scripts, and `RAFT.ONCE`.
@@ -106,6 +106,7 @@ pub mod restarts;
 pub mod restores;
 pub mod restoring;
 pub mod runner;
+pub mod secrets;
 pub mod shapes;
 pub mod sharing;
 pub mod simulation;

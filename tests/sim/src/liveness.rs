@@ -227,7 +227,7 @@ impl Simulation {
                 return Some(format!("the server of machine {host} holds another dataset"));
             }
         }
-        self.unfinished_restore()
+        self.unfinished_restore().or_else(|| self.unfinished_rotation(leader))
     }
 
     /// One line for each machine.

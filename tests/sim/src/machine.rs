@@ -68,6 +68,7 @@ pub struct Machine {
     pub old_directory: Option<BTreeMap<String, Content>>,
     /// The notes that the last process has left.
     pub notes: Vec<redisraft_model::dataset::failures::Note>,
+    pub secrets: Option<crate::secrets::Kept>,
     /// Entry of the newest snapshot that was durable.
     pub snapshot_index: u64,
     /// The node that runs here, or ran here last; 0: none.
@@ -158,6 +159,7 @@ impl Machine {
             backup: None,
             old_directory: None,
             notes: Vec::new(),
+            secrets: plan.has(Feature::Secrets).then(|| crate::secrets::Kept::new((host as u64) << 32)),
             snapshot_index: 0,
             last_id: id,
             in_memory: plan.in_memory.contains(&host),
@@ -229,7 +231,7 @@ impl Machine {
 
     /// Makes the log of a node of the cluster; `first`: its first entry, if it is there from the beginning.
     pub fn create_log(&mut self, plan: &Plan, id: NodeId, first: Option<Entry>) -> Result<Store, LogError> {
-        let identity = Identity { cluster_id: plan.cluster_id(), node_id: id, secret: [7; 32] };
+        let identity = Identity { cluster_id: plan.cluster_id(), node_id: id, secret: crate::secrets::FIRST };
         let mut store = Store::create(&self.disk, identity, Machine::options(plan))?;
         if let Some(first) = first {
             let hard_state = Some(HardState { term: 1, vote: None });
@@ -291,6 +293,7 @@ impl Machine {
         world.incarnation = crate::clones::incarnation(self.host, self.life);
         world.max_unwritten_bytes = plan.max_unwritten_bytes;
         world.notes = self.notes.clone();
+        world.secrets = self.secrets.clone();
         world.has_growth = plan.has(Feature::Growth);
         world.logs_timestamps = plan.has(Feature::Timestamps);
         (world.server, world.former_server) =
@@ -519,6 +522,7 @@ impl Simulation {
         machine.forget();
         let Process { world, server, node, .. } = process;
         machine.notes = world.notes;
+        machine.secrets = world.secrets;
         if let Some(node) = &node {
             machine.membership = node.raft().membership().clone();
         }

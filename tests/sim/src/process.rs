@@ -23,6 +23,7 @@ use redisraft_node::runtime::replicas::Replicas;
 use redisraft_node::versions::{self, FormerRun};
 use redisraft_node::{Fatal, Node, Start, World, runtime};
 use redisraft_restore::Restorer;
+use redisraft_storage::log::Secrets;
 use redisraft_storage::snapshot::{Done, Job};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -126,17 +127,19 @@ impl Process {
         let (index, term) = log.base();
         self.make_sparse();
         let identity = self.world.store().identity().clone();
-        let (cluster_id, node_id, secret) = (identity.cluster_id.clone(), identity.node_id, identity.secret);
+        let (cluster_id, node_id) = (identity.cluster_id.clone(), identity.node_id);
+        let secrets = self.world.secrets.as_ref().map_or(Secrets::One(identity.secret), |kept| kept.secrets);
+        self.world.secrets.iter_mut().for_each(|kept| kept.hold(node_id, secrets));
         self.world.bridge.set_identity(Some(PeerIdentity {
             cluster_id,
             node_id,
-            secret,
-            other_secret: None,
+            secret: secrets.used(),
+            other_secret: secrets.other(),
         }));
         let start = Start {
             id: identity.node_id,
             cluster_id: identity.cluster_id,
-            secret: identity.secret.to_vec(),
+            secret: secrets.used().to_vec(),
             settings: self.settings.clone(),
             seed,
             hard_state: self.world.store().hard_state(),
@@ -152,6 +155,7 @@ impl Process {
         };
         (self.durable_told, self.judged) = (0, 0);
         let mut node = Node::new(start, &mut self.world);
+        node.resume_rotation(secrets);
         let past_loads = self.world.snapshots.as_ref().map(Worker::past_loads).unwrap_or_default();
         if past_loads.failure.is_some() {
             coverage::mark("started with a snapshot that does not load");

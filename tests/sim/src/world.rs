@@ -103,6 +103,10 @@ pub struct SimWorld {
     pub has_growth: bool,
     /// The notes on this machine's disk.
     pub notes: Vec<Note>,
+    /// `None` if the secret is never replaced.
+    pub secrets: Option<crate::secrets::Kept>,
+    /// The nodes that a handshake would tell of their removal.
+    pub dismissed: std::collections::BTreeSet<NodeId>,
     /// The process dies when so many calls of this world were made: none of the later ones has an effect.
     pub calls_left: Cell<Option<u64>>,
 }
@@ -114,6 +118,8 @@ impl SimWorld {
             now_us: 0,
             logs_timestamps: false,
             notes: Vec::new(),
+            secrets: None,
+            dismissed: Default::default(),
             wall_clock_ms: None,
             server_clock: None,
             random,
@@ -200,6 +206,10 @@ impl World for SimWorld {
 
     fn bridge(&self) -> &Bridge {
         &self.bridge
+    }
+
+    fn keyring(&mut self) -> Option<&mut dyn redisraft_node::rotation::Keyring> {
+        self.secrets.is_some().then_some(self as _)
     }
 
     fn server(&self) -> Option<Server> {

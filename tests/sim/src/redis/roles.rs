@@ -64,7 +64,7 @@ impl Server {
             ToMain::Tickets(_) => {} // no simulated client has a password
             ToMain::BarrierPassed(_) => unreachable!("no simulated client tracks keys"),
             ToMain::Watched(_) => unreachable!("no simulated client sends RAFT.WATCH"),
-            ToMain::SecretsChanged => unreachable!("a simulated node has no keyring"),
+            ToMain::SecretsChanged => unreachable!("no simulated link checks a secret"),
             ToMain::LeaderChanged => {
                 self.users.tell_values(turn.bridge);
                 if leader_elsewhere(&turn.bridge.status()).is_some() {
