@@ -18,7 +18,7 @@
 
 use crate::links::PeerIdentity;
 use crate::records::origin::lasting_part;
-use crate::shared_config::{Change, User, Word, rules};
+use crate::shared_config::{Change, User, Word, revocations, rules};
 use hmac::{Hmac, KeyInit, Mac};
 use redisraft_consensus::Index;
 use redisraft_storage::limits::Secret;
@@ -75,9 +75,11 @@ pub fn alias(secret: &Secret, user: &[u8], rule: &[u8]) -> Word {
     hex(&mac(lasting_part(secret), &[b"alias", user, &rule[1..]])).into()
 }
 
-/// Replaces the hash of each password by that of its [`alias`].
+/// Replaces the hash of each password by that of its [`alias`]. The list of revocations goes, as it names former
+/// passwords.
 pub fn conceal(secret: &Secret, change: &mut Change) {
     for (name, user) in &mut change.items.users {
+        user.iter_mut().for_each(|user| user.rules = revocations::rules_of(&user.rules).to_vec());
         for rule in user.iter_mut().flat_map(|user| &mut user.rules) {
             if let Some(sign @ (b'#' | b'!')) = rule.first().copied() {
                 *rule = rules::of_password(&alias(secret, name, rule));

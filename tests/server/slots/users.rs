@@ -110,6 +110,40 @@ fn users_hold_in_groups_that_join_were_down_or_are_restored_and_none_comes_back(
 }
 
 #[test]
+fn what_two_groups_revoke_of_one_user_while_they_are_apart_stays_revoked() {
+    let _serial = serial(seconds(300));
+    let (mut a, mut b) = (start(1, "ann"), start(1, "own"));
+    let mut map = Map::new("d", "a", &report(&a).cluster_id, report(&a).nodes);
+    let of_b = map.admit("b", report(&b)).unwrap();
+    store(&a, &map);
+    store(&b, &of_b);
+    says(&mut b.connect(0), "ACL SETUSER ann >second >third ~k", "OK");
+
+    b.kill(0);
+    is_pending(a.server_at(0), "ACL SETUSER ann <secret -dbsize", "group b");
+    a.kill(0);
+    b.restart(0);
+    b.server_at(0).wait_leading();
+    is_pending(b.server_at(0), "ACL SETUSER ann <second -time", "group a");
+    a.restart(0);
+    for group in [&a, &b] {
+        // A login that is revoked before it is confirmed gets no reply.
+        let is_refused = |password: &&str| {
+            !group.connect(0).call(&["AUTH", "ann", password]).is_ok_and(|reply| reply.is_ok())
+        };
+        wait_for("both revocations", PATIENCE, || {
+            ["secret", "second"].iter().all(is_refused) && !is_refused(&"third")
+        });
+        let mut ann = log_in(group.server_at(0), "ann third").unwrap();
+        assert!(ann.run("DBSIZE").is_error("NOPERM") && ann.run("TIME").is_error("NOPERM"));
+        let listed = ann.run("ACL LIST").text();
+        assert!(listed.contains(" ~k ") && !listed.contains("revoked"), "{listed}");
+    }
+    says(&mut a.connect(0), "ACL SETUSER ann >second +time", "OK");
+    assert!(!log_in(b.server_at(0), "ann second").unwrap().run("TIME").is_error(""));
+}
+
+#[test]
 fn a_user_who_was_given_a_deleted_role_does_not_get_the_next_one_of_that_name() {
     let _serial = serial(seconds(300));
     require!(has_roles(), "ACL roles");

@@ -28,7 +28,8 @@ impl State {
     fn rights_of(&self, name: &[u8]) -> Option<u64> {
         let user = self.users.get(name)?;
         let mut hash = Sha256::new().chain_update(user.born.to_le_bytes());
-        for rule in user.rules.iter().filter(|rule| !matches!(part(rule), Part::Switch | Part::Passwords)) {
+        let rules = super::revocations::rules_of(&user.rules);
+        for rule in rules.iter().filter(|rule| !matches!(part(rule), Part::Switch | Part::Passwords)) {
             hash.update((rule.len() as u64).to_le_bytes());
             hash.update(rule);
         }

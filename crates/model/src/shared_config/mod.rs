@@ -15,6 +15,7 @@ mod checked_rights;
 mod edit;
 mod messages;
 pub mod profile;
+pub mod revocations;
 pub mod roles;
 pub mod rules;
 #[cfg(any(test, feature = "samples"))]

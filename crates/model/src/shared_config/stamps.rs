@@ -8,10 +8,11 @@
 //!   back: not one of a group that was down, of a backup, or of a group that has changed it meanwhile.
 //!
 //! A change that takes something away counts as many revisions. So it outranks the changes that another group has made
-//! meanwhile, unless those revoke as much.
+//! meanwhile, unless those revoke as much. The two records are then joined (`revocations.rs`), and the result outranks
+//! both.
 
 use super::rules::Part;
-use super::{Edit, SWITCH, Scope, State, User, UsersAndSettings, Word, roles, rules};
+use super::{Edit, SWITCH, Scope, State, User, UsersAndSettings, Word, revocations, roles, rules};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -41,12 +42,11 @@ fn rank<'r>(stamp: Option<&Stamp>, user: Option<&'r User>) -> Rank<'r> {
 
 /// The revisions that a change of a user's rules counts as. Both are [`rules::shortest`].
 fn weight(before: &[Word], after: &[Word]) -> u64 {
-    let lost = || before.iter().filter(|rule| !after.contains(rule));
-    if lost().any(|rule| matches!(rules::part(rule), Part::Switch | Part::Passwords)) {
-        return REVOKES_LOGIN;
+    match revocations::narrowed(before, after)[..] {
+        [] => 1,
+        ref parts if parts.contains(&Part::Switch) || parts.contains(&Part::Passwords) => REVOKES_LOGIN,
+        _ => REVOKES_RIGHT,
     }
-    let forbids = after.iter().any(|rule| rule.starts_with(b"-") && !before.contains(rule));
-    if forbids || lost().any(|rule| !rule.starts_with(b"-")) { REVOKES_RIGHT } else { 1 }
 }
 
 impl UsersAndSettings {
@@ -113,7 +113,16 @@ impl State {
     }
 
     pub fn is_behind(&self, copy: &UsersAndSettings, name: &[u8]) -> bool {
-        self.rank(name) < copy.rank(name)
+        self.rank(name) < copy.rank(name) || self.joined(copy, name).is_some()
+    }
+
+    /// The revision and rules of a user whose outranked record, be it this group's or the copy's, has a revocation that
+    /// the other lacks.
+    fn joined(&self, copy: &UsersAndSettings, name: &[u8]) -> Option<(u64, Vec<Word>)> {
+        let (own, theirs) = (self.rank(name), copy.rank(name));
+        let ((_, revision, winner), (.., outranked)) = (own.max(theirs), own.min(theirs));
+        let rules = revocations::join(winner.filter(|_| own.0 == theirs.0)?, outranked?)?;
+        Some((revision + 1, rules))
     }
 
     pub(super) fn digest_of(&self, names: &BTreeSet<&Word>) -> u64 {
@@ -130,10 +139,11 @@ impl State {
 
     /// Stamps the users that an administrator changes in this group.
     pub(super) fn stamp(&self, items: &mut UsersAndSettings) {
-        for (name, user) in items.users.iter().filter(|_| self.deployment.is_some()) {
+        for (name, user) in items.users.iter_mut().filter(|_| self.deployment.is_some()) {
             let before = self.stamps.get(name).copied().unwrap_or_default();
             let stamp = match (self.users.get(name), user) {
                 (Some(former), Some(user)) => {
+                    user.rules = revocations::changed(&former.rules, before.revision, &user.rules);
                     Stamp { revision: before.revision + weight(&former.rules, &user.rules), ..before }
                 }
                 (None, None) => Stamp { revision: before.revision + 1, ..before },
@@ -182,8 +192,11 @@ impl State {
                 ));
             }
             let same = self.users.get(name).filter(|_| is_first || self.rank(name).0 == life);
-            let user =
-                rules.map(|rules| User { born: same.map_or(version, |it| it.born), rules: rules.clone() });
+            let (revision, rules) = match self.joined(copy, name).filter(|_| !is_first) {
+                Some((revision, rules)) => (revision, Some(rules)),
+                None => (revision, rules.cloned()),
+            };
+            let user = rules.map(|rules| User { born: same.map_or(version, |it| it.born), rules });
             items.users.insert(name.clone(), user);
             items.stamps.insert(name.clone(), Stamp { life, revision, copied: version });
         }
@@ -233,9 +246,116 @@ mod tests {
             second.make(all_of(&first)).unwrap();
             first.set("a", Some(revocation));
             others.iter().for_each(|rule| second.set("a", Some(rule)));
+            assert!(first.rank(b"a") > second.rank(b"a"), "{revocation}");
             second.make(all_of(&first)).unwrap();
-            assert_eq!(second.rank(b"a"), first.rank(b"a"), "{revocation}");
+            let is_joined = others.contains(&"-get");
+            assert_eq!(second.rank(b"a") == first.rank(b"a"), !is_joined, "{revocation}");
         }
+    }
+
+    /// Lets the groups exchange their users until they agree, and returns the sorted rules of the user `a`.
+    fn agreed(groups: &mut [State]) -> Vec<String> {
+        for _ in 0..4 {
+            for copy in Vec::from_iter(groups.iter().map(all_of)) {
+                groups.iter_mut().for_each(|group| group.make(copy.clone()).unwrap());
+            }
+        }
+        assert!(
+            groups.iter().all(|it| (it.rank(b"a"), it.digest) == (groups[0].rank(b"a"), groups[0].digest))
+        );
+        let rules = groups[0].rank(b"a").2.map_or(&[][..], |record| revocations::rules_of(record));
+        rules.iter().map(|rule| rule.escape_ascii().to_string()).collect()
+    }
+
+    fn change(group: &mut State, rules: &str) {
+        rules.split_whitespace().for_each(|rule| group.set("a", Some(rule)));
+    }
+
+    #[test]
+    fn what_either_of_two_groups_has_revoked_stays_revoked() {
+        for (before, one, other, expected) in [
+            ("on #1 #2 #3", "!1", "!2", "on #3"),
+            ("on #1 #2", "!1", "!2", "on"),
+            ("on #1", "#2 !1", "#3 !1", "on #2 #3"),
+            ("on #1 #2", "!1", "nopass", "on"),
+            ("on nopass +get", "#1", "-get off on", "on #1 -get"),
+            ("on #1 +get", "#2 !1", "-get", "on #2 -get"),
+            ("on #1 #2", "off", "!1 !2 #3", "#3"),
+            ("+get +set +del", "-get", "-set", "+del -get -set"),
+            ("+@all -@admin +info", "-get", "-set +del", "+@all -@admin +info -get -set"),
+            ("+@all", "-get", "-@all +get +set", "+set -get"),
+            ("-get +@read +set", "-get", "-set", "+@read -get -set"),
+            ("~a ~b ~c", "resetkeys ~a ~b", "~d resetkeys ~b ~c", "~b"),
+            ("allkeys allchannels", "resetkeys ~a", "resetchannels &b", "&b ~a"),
+            ("(+get) (+set) +del", "clearselectors (+get)", "-del", "(+get) -del"),
+            ("+get", "-get", &"+set ".repeat(1100), "-get"),
+            ("on +get", "db=1", "off", "+get db=1"),
+            ("on +get", "db=1", "db=2", "on"),
+        ] {
+            let mut groups = groups();
+            change(&mut groups[0], &format!("reset {before}"));
+            agreed(&mut groups);
+            change(&mut groups[0], one);
+            change(&mut groups[1], other);
+            let (mut rules, mut expected) = (agreed(&mut groups), Vec::from_iter(expected.split(' ')));
+            rules.sort();
+            expected.sort_unstable();
+            assert_eq!(rules, expected, "{before}: {one} beside {other}");
+        }
+    }
+
+    #[test]
+    fn what_is_given_again_after_a_revocation_stays_whatever_a_stale_group_has() {
+        let mut groups = groups();
+        change(&mut groups[0], "reset");
+        for round in 0..40 {
+            change(&mut groups[round % 2], "on off -get");
+            agreed(&mut groups[..if round % 3 == 0 { 3 } else { 2 }]);
+            change(&mut groups[1 - round % 2], "on +get");
+            assert_eq!(agreed(&mut groups[..2]), ["on", "+get"], "round {round}");
+        }
+    }
+
+    #[test]
+    fn revocation_outlasts_more_revocations_of_another_group_than_a_record_lists() {
+        let mut groups = groups();
+        change(&mut groups[0], "reset on #0 #kept +get +set");
+        agreed(&mut groups);
+        change(&mut groups[0], "-get");
+        change(&mut groups[1], "-set");
+        (1..40).for_each(|number| change(&mut groups[1], &format!("#{number} !{}", number - 1)));
+        let mut rules = agreed(&mut groups);
+        rules.sort();
+        assert_eq!(rules, ["#39", "#kept", "-get", "-set", "on"]);
+    }
+
+    /// The last release gives the user `a` these rules, and no list of revocations.
+    fn change_as_last_release(group: &mut State, rules: &str) {
+        let mut edit = all_of(group);
+        let rules = rules.split(' ').map(Word::from).collect();
+        edit.items.users.insert(b"a".into(), Some(User { born: 1, rules }));
+        edit.items.stamps.get_mut(&b"a"[..]).unwrap().revision += 1;
+        group.make(edit).unwrap();
+    }
+
+    #[test]
+    fn change_by_the_last_release_is_taken_as_it_is() {
+        let mut groups = groups();
+        change(&mut groups[0], "reset on off");
+        change_as_last_release(&mut groups[0], "on");
+        assert_eq!(agreed(&mut groups), ["on"]);
+    }
+
+    #[test]
+    fn stale_group_brings_back_nothing_that_the_last_release_has_revoked() {
+        let mut groups = groups();
+        change(&mut groups[0], "reset on #1 #2 +get +set +del !1 -del");
+        agreed(&mut groups);
+        change_as_last_release(&mut groups[0], "on #3 +get -del");
+        change(&mut groups[0], "#4");
+        let mut rules = agreed(&mut groups);
+        rules.sort();
+        assert_eq!(rules, ["#3", "#4", "+get", "-del", "on"]);
     }
 
     #[test]
@@ -257,6 +377,27 @@ mod tests {
     }
 
     proptest! {
+        /// Any group removes any of the passwords and commands, and a copy may be of any age.
+        #[test]
+        fn groups_agree_and_no_revocation_is_lost(steps in proptest::collection::vec((0..3usize, 0..3, 0..40usize), 0..40)) {
+            let (mut groups, mut copies, mut revoked) = (groups(), Vec::new(), Vec::new());
+            (0..8).for_each(|number| change(&mut groups[0], &format!("#{number} +c{number}")));
+            agreed(&mut groups);
+            for (at, kind, pick) in steps {
+                copies.push(all_of(&groups[at]));
+                match [("!", "#"), ("-c", "+c")].get(kind as usize) {
+                    Some((takes, gives)) => {
+                        change(&mut groups[at], &format!("{takes}{}", pick % 7));
+                        revoked.push(format!("{gives}{}", pick % 7));
+                    }
+                    None => groups[at].make(copies[pick % copies.len()].clone()).unwrap(),
+                }
+            }
+            let rules = agreed(&mut groups);
+            prop_assert!(rules.iter().all(|rule| !revoked.contains(rule)), "{rules:?}");
+            prop_assert!(["#7", "+c7"].iter().all(|kept| rules.iter().any(|rule| rule == kept)), "{rules:?}");
+        }
+
         /// Each change adds a password of its own, and a copy may be of any age.
         #[test]
         fn groups_agree_and_no_deleted_password_returns(steps in proptest::collection::vec((0..3usize, 0..4, any::<usize>()), 0..24)) {
@@ -265,7 +406,7 @@ mod tests {
                 copies.push(all_of(&groups[at]));
                 match kind {
                     0 => {
-                        deleted.extend(groups[at].rank(b"a").2.cloned().unwrap_or_default());
+                        deleted.extend(groups[at].rank(b"a").2.into_iter().flat_map(|it| revocations::rules_of(it)).cloned());
                         groups[at].set("a", None);
                     }
                     1 => groups[at].make(copies[pick % copies.len()].clone()).unwrap(),
