@@ -16,8 +16,7 @@ use crate::redis::introspection::{health, topology};
 use crate::redis::main_thread::{self, MainThread};
 use crate::redis::sys::api::{Ctx, logger, timers};
 use crate::redis::sys::callbacks::events::Event;
-use crate::redis::sys::internals::idle_time;
-use crate::redis::sys::internals::{sender, thread_reads, unparsed_input};
+use crate::redis::sys::internals::{idle_time, notifications, sender, thread_reads, unparsed_input};
 use crate::redis::sys::output;
 use crate::redis::sys::process::{crash_note, signals};
 use redisraft_frontend::keyspace::key_states;
@@ -117,8 +116,10 @@ pub fn on_event(ctx: &Ctx, event: Event) {
 
 fn seal_open_records(ctx: &Ctx, state: &MainThread) {
     let (serving, mut server) = (state.serving, ThisServer { ctx, state: state.admin });
+    let step = || serving.sweep.borrow_mut().step(&mut server, serving.gate.epoch());
+    // Redis 7.0 would announce each table that is missing.
     if serving.can_write()
-        && let Err(error) = serving.sweep.borrow_mut().step(&mut server, serving.gate.epoch())
+        && let Err(error) = notifications::unheard(step)
     {
         log::warn!("records of RAFT.ONCE from an earlier release may stay readable: {error}");
     }

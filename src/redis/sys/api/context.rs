@@ -237,7 +237,8 @@ impl Ctx {
 
     /// When `key` expires, and its length if it is a string. Returns `None` if it does not exist.
     pub fn peek(&self, key: &[u8]) -> Option<(Option<u64>, Option<usize>)> {
-        let (key, mode) = (OwnedStr::new(key), raw::REDISMODULE_READ as c_int);
+        let (key, mode) =
+            (OwnedStr::new(key), (raw::REDISMODULE_READ | raw::REDISMODULE_OPEN_KEY_NONOTIFY) as c_int);
         // SAFETY: the handle is null for a missing key, and otherwise closed after its last use.
         unsafe {
             let opened = api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode);
