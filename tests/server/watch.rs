@@ -264,7 +264,7 @@ fn no_category_grants_a_command_that_shows_the_past() {
     write(&mut user, "AUTH ann secret");
     for line in ["RAFT.WATCH * 1", "RAFT.CHANGES 1", "RAFT.RESTORE STATUS", "RAFT.STEP"] {
         let name = line.split(' ').next().unwrap();
-        assert_error(user.run(line), &format!("NOPERM {name} can show deleted values"));
+        assert_error(user.run(line), &format!("NOPERM {name} can lead to deleted values"));
         assert!(admin.call(&["ACL", "SETUSER", "ann", &format!("(+{name} ~*)")]).unwrap().is_ok());
         for reply in [user.run(line), admin.run(line)] {
             assert!(!reply.is_error("NOPERM"), "{line}: {reply}");
