@@ -1,15 +1,11 @@
 //! `redis-raft init`: the first node of a new cluster.
 
-use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::Command;
-
 use redisraft_model::settings::MAX_SEEDS;
 use redisraft_resp::info_field;
 use redisraft_text::random_hex;
 
 use super::bring_up::{self, LocalData, Start};
-use super::members;
+use super::{members, restore};
 use crate::address::{self, Address};
 use crate::certificates::Authority;
 use crate::cli::{ADD_NODE_PAGE, InitArguments, PAGE};
@@ -17,7 +13,7 @@ use crate::connection::{Connection, Login, reach};
 use crate::files::node::{self, Node};
 use crate::files::plan::{Access, Plan};
 use crate::machine::advice;
-use crate::machine::layout::{Layout, for_shell};
+use crate::machine::layout::Layout;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::token::NodeToken;
@@ -38,7 +34,7 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
                  --from. Otherwise see \"Start again\" in {PAGE}"
             ));
         }
-        Some(path) => check_source(layout, path)?,
+        Some(path) => restore::check_source(layout, path)?,
         // An interrupted restore must not become an empty cluster.
         None if is_set_up && !is_founded => files::read(&founder_file)?,
         None => String::new(),
@@ -80,34 +76,6 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     }
     bring_up::wait_until_ready(&node, &mut service, timeout)?;
     print_next_steps(layout, &node, node.connect().map_err(|failure| node.failed(layout, &failure))?)
-}
-
-/// Returns the value of `--from` as the server needs it, if the server can read it.
-fn check_source(layout: &Layout, path: &Path) -> Result<String> {
-    let whole = path.canonicalize().map_err(|error| format!("--from {}: {error}", path.display()))?;
-    let is_hidden = ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|place| whole.starts_with(place));
-    if layout.has_systemd() && is_hidden {
-        return Err(format!("Debian's unit hides {} from the server: move it below /srv", whole.display()));
-    }
-    if let Some(user) = &layout.user {
-        let mut search = Command::new("find");
-        search
-            .arg(&whole)
-            .args(["!", "-readable"])
-            .current_dir("/")
-            .uid(user.uid.as_raw())
-            .gid(user.gid.as_raw());
-        if search.output().is_ok_and(|found| !found.status.success() || !found.stdout.is_empty()) {
-            let (name, path) = (&user.name, for_shell(&whole));
-            return Err(format!(
-                "the user {name} cannot read all of {path}. Run:\n    chown -R {name}: {path}"
-            ));
-        }
-    }
-    whole
-        .into_os_string()
-        .into_string()
-        .map_err(|_| format!("--from {}: the name is not UTF-8", path.display()))
 }
 
 fn is_part(part: &[Address], whole: &[Address]) -> bool {

@@ -10,3 +10,4 @@ pub mod token;
 
 mod bring_up;
 mod members;
+mod restore;
