@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use redisraft_model::cluster::address::{self, AddressError, HostPort};
+use rustls::pki_types::ServerName;
 
 use crate::Result;
 
@@ -20,6 +21,7 @@ pub struct Address {
 impl Address {
     /// Reads `host`, `host:port`, or an IPv6 address with or without brackets.
     pub fn parse(text: &str) -> Result<Address> {
+        let text = text.trim_start_matches('\u{feff}').trim();
         let whole = match HostPort::parse(text) {
             _ if text.parse::<Ipv6Addr>().is_ok() => format!("[{text}]:{DEFAULT_PORT}"),
             _ if text.ends_with(']') => format!("{text}:{DEFAULT_PORT}"),
@@ -31,7 +33,13 @@ impl Address {
             AddressError::Url => format!("'{}' is a URL: give only the host, or host:port", shown()),
             error => format!("'{}': {error}", shown()),
         })?;
-        Ok(Address { host: host.to_ascii_lowercase(), port })
+        // DNS tools print a name with a final dot, which no certificate has.
+        let host = host.strip_suffix('.').unwrap_or(host);
+        // The resolver would take more, such as 10.1 for 10.0.0.1.
+        match ServerName::try_from(host) {
+            Ok(_) => Ok(Address { host: host.to_ascii_lowercase(), port }),
+            Err(_) => Err(format!("'{}' is neither a valid host name nor a whole IP address", shown())),
+        }
     }
 
     /// Reads addresses that are separated by commas or blanks.
@@ -69,6 +77,19 @@ impl Address {
     /// Whether the host names only loopback addresses here.
     pub fn is_loopback(&self) -> bool {
         self.resolve().is_ok_and(|found| found.iter().all(|address| address.ip().is_loopback()))
+    }
+
+    /// Whether every machine takes the host for itself.
+    pub fn is_local_everywhere(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
+    /// Where this machine reaches its own node of that address. Behind NAT the address itself may lead nowhere.
+    pub fn on_this_machine(&self) -> Address {
+        match self.own_ips().is_empty() {
+            true => Address { host: "127.0.0.1".into(), port: self.port },
+            false => self.clone(),
+        }
     }
 
     /// The IP address from which this machine would call the host. No packet is sent.
@@ -130,11 +151,22 @@ mod tests {
     }
 
     #[test]
+    fn a_name_may_come_from_a_file_or_from_a_dns_tool() {
+        for text in ["\u{feff}db.example\r\n", " DB.Example. ", "db.example.:6379", "db.example\u{a0}"] {
+            assert_eq!(Address::parse(text).unwrap().to_string(), "db.example:6379", "{text:?}");
+        }
+    }
+
+    #[test]
     fn what_is_no_address_is_named_without_its_password() {
         for (text, part) in [
             ("redis://ann:secret@a:6379", "'redis://(hidden)@a:6379' is a URL"),
             ("a:port", "the port must be a number"),
             ("0.0.0.0", "wildcard"),
+            ("10.0.1", "nor a whole IP address"),
+            ("10.0.0.256", "nor a whole IP address"),
+            ("a..b", "neither a valid host name"),
+            ("10.0.0.1/24", "the host must be a name"),
             ("root@a", "the host must be a name"),
             ("a\nloadmodule", "the host must be a name"),
         ] {

@@ -21,7 +21,7 @@ Example, as root, with the machines a, b and c for the cluster, and app for your
   c$   redis-raft join TOKEN
   a$   redis-raft token --gateway     # prints another token
   app$ redis-raft gateway TOKEN       # prints the URL for your program
-  a$   redis-raft cli RAFT.STATUS
+  a$   redis-raft status
 
 Any command may be repeated, also after an interruption. The exit code is 0 when its work is done, 1 after an error, and 2 \
 for wrong usage.";
@@ -67,6 +67,20 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Bring this node's files up to date with this release and its address, and restart it if that is needed
+    Update(UpdateArguments),
+    /// Show the cluster, and what to do about each problem. The exit code is 1 unless the cluster is healthy
+    Status,
+    /// Stop this node once the cluster can spare it. Its unit does the same at each stop, restart and reboot
+    Stop(StopArguments),
+    /// After a majority of the nodes is lost for good: begin a new cluster from the log of one node
+    Recover(RecoverArguments),
+    /// Delete this machine's node with its data and backups, and its gateway
+    Reset {
+        /// Delete them. Without this flag the command only lists the files
+        #[arg(long)]
+        yes: bool,
+    },
     /// Try whether a server's program works with the module, in a temporary cluster on this machine
     CheckServer(CheckArguments),
     /// Print the completions for a shell
@@ -83,6 +97,9 @@ pub struct InitArguments {
     /// Which of the hosts this node is, if several are on this machine
     #[arg(long, value_name = "HOST", value_parser = Address::parse)]
     pub address: Option<Address>,
+    /// That address is not on this machine, and a router passes its ports on to here
+    #[arg(long, requires = "address")]
+    pub behind_nat: bool,
     /// The cluster's name [default: a random one]
     #[arg(long, value_parser = word)]
     pub name: Option<String>,
@@ -111,6 +128,9 @@ pub struct JoinArguments {
     /// The name or IP address at which the other nodes reach this machine, if the token does not list it
     #[arg(long, value_name = "HOST", value_parser = Address::parse)]
     pub address: Option<Address>,
+    /// That address is not on this machine, and a router passes its ports on to here
+    #[arg(long, requires = "address")]
+    pub behind_nat: bool,
     /// Vote and store the log, but keep no dataset in memory and serve no client
     #[arg(long)]
     pub witness: bool,
@@ -137,6 +157,45 @@ pub struct GatewayArguments {
     pub port: Option<u16>,
     #[command(flatten)]
     pub start: StartArguments,
+}
+
+#[derive(Args)]
+pub struct UpdateArguments {
+    /// The node's new name or IP address, if it has moved
+    #[arg(long, value_name = "HOST", value_parser = Address::parse)]
+    pub address: Option<Address>,
+    /// That address is not on this machine, and a router passes its ports on to here
+    #[arg(long, requires = "address")]
+    pub behind_nat: bool,
+    #[command(flatten)]
+    pub start: StartArguments,
+}
+
+#[derive(Args)]
+pub struct StopArguments {
+    /// Do not wait for a turn, even if the cluster then stops serving
+    #[arg(long)]
+    pub now: bool,
+    /// Stop all the same when no other node has come back for this long
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, hide = true)]
+    pub patience: u64,
+    /// The unit runs this command, so it must not call systemctl
+    #[arg(long, hide = true)]
+    pub from_unit: bool,
+}
+
+#[derive(Args)]
+pub struct RecoverArguments {
+    /// The node whose log becomes the cluster's. Give each remaining node the same one. Without it, the command only
+    /// shows how recent this node's log is
+    #[arg(value_name = "HOST", value_parser = Address::parse)]
+    pub source: Option<Address>,
+    /// Check, say what would be done, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// How long to wait until the node serves
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = value_parser!(u64).range(1..=86_400))]
+    pub timeout: u64,
 }
 
 #[derive(Args)]

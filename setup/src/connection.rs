@@ -3,9 +3,14 @@
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::time::TimeVal;
 use redisraft_resp::{Reply, blocking};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
@@ -82,7 +87,7 @@ impl<T: Read + Write> Stream for T {}
 
 pub struct Connection {
     stream: Box<dyn Stream>,
-    socket: TcpStream,
+    socket: OwnedFd,
 }
 
 /// Opens a TCP connection.
@@ -107,30 +112,59 @@ pub fn reach(address: &Address) -> Result<TcpStream, Failure> {
 impl Connection {
     pub fn plain(address: &Address) -> Result<Connection, Failure> {
         let socket = reach(address)?;
-        Ok(Connection { stream: Box::new(socket.try_clone()?), socket })
+        Ok(Connection { stream: Box::new(socket.try_clone()?), socket: socket.into() })
+    }
+
+    pub fn at_unix_socket(path: &Path) -> Result<Connection, Failure> {
+        let socket = UnixStream::connect(path).map_err(|error| Failure::Unreachable(error.to_string()))?;
+        socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        Ok(Connection { stream: Box::new(socket.try_clone()?), socket: socket.into() })
     }
 
     /// The server must have a certificate for its host from one of the `trusted` authorities.
     pub fn encrypted(address: &Address, trusted: &[CertificateDer<'static>]) -> Result<Connection, Failure> {
-        Connection::encrypted_at(address, trusted, Arc::new(DefaultTimeProvider))
+        Connection::encrypted_at(address, &address.host, trusted, Arc::new(DefaultTimeProvider))
     }
 
-    /// Like [`Connection::encrypted`], but the certificate may have expired.
+    /// Connects to this machine's own node, whose certificate may still name a former address.
+    pub fn to_own_node(
+        address: &Address,
+        trusted: &[CertificateDer<'static>],
+    ) -> Result<Connection, Failure> {
+        Connection::to_own_node_at(address, trusted, Arc::new(DefaultTimeProvider))
+    }
+
+    fn to_own_node_at(
+        address: &Address,
+        trusted: &[CertificateDer<'static>],
+        time: Arc<dyn TimeProvider>,
+    ) -> Result<Connection, Failure> {
+        let local = address.on_this_machine();
+        match Connection::encrypted_at(&local, &address.host, trusted, time.clone()) {
+            Err(Failure::Tls(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForNameContext { .. },
+            ))) => Connection::encrypted_at(&local, "localhost", trusted, time),
+            result => result,
+        }
+    }
+
+    /// Like [`Connection::to_own_node`], but the certificate may have expired.
     pub fn for_renewal(
         address: &Address,
         trusted: &[CertificateDer<'static>],
     ) -> Result<Connection, Failure> {
-        match Connection::encrypted(address, trusted) {
+        match Connection::to_own_node(address, trusted) {
             Err(Failure::Tls(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after,
                 ..
-            }))) => Connection::encrypted_at(address, trusted, Arc::new(FixedTime(not_after))),
+            }))) => Connection::to_own_node_at(address, trusted, Arc::new(FixedTime(not_after))),
             result => result,
         }
     }
 
     fn encrypted_at(
         address: &Address,
+        name: &str,
         trusted: &[CertificateDer<'static>],
         time: Arc<dyn TimeProvider>,
     ) -> Result<Connection, Failure> {
@@ -140,14 +174,17 @@ impl Connection {
         let builder =
             ClientConfig::builder_with_details(provider, time).with_safe_default_protocol_versions();
         let config = builder.map_err(Failure::Tls)?.with_root_certificates(roots).with_no_client_auth();
-        let name = ServerName::try_from(address.host.clone())
+        let name = ServerName::try_from(name.to_owned())
             .map_err(|_| Failure::Unreachable("no certificate can have that host name".into()))?;
         let mut session = ClientConnection::new(Arc::new(config), name).map_err(Failure::Tls)?;
         let mut socket = reach(address)?;
         while session.is_handshaking() {
             session.complete_io(&mut socket)?;
         }
-        Ok(Connection { stream: Box::new(StreamOwned::new(session, socket.try_clone()?)), socket })
+        Ok(Connection {
+            stream: Box::new(StreamOwned::new(session, socket.try_clone()?)),
+            socket: socket.into(),
+        })
     }
 
     pub fn log_in(mut self, login: &Login) -> Result<Connection, Failure> {
@@ -162,7 +199,7 @@ impl Connection {
 
     /// Like [`Connection::call`], for a command that takes as long as a dump.
     pub fn call_without_timeout(mut self, words: &[&str]) -> Result<Reply, Failure> {
-        self.socket.set_read_timeout(None)?;
+        setsockopt(&self.socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 0)).map_err(io::Error::from)?;
         self.call(words)
     }
 

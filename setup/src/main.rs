@@ -3,7 +3,7 @@
 //! The program is a convenience over ordinary files, and keeps no other state. Each command first checks what would fail
 //! later, then writes files, then starts the server and waits for it. It keeps these invariants:
 //!
-//! * It deletes no data, and replaces no file of another cluster.
+//! * Only `reset` deletes data. No command replaces a file of another cluster.
 //! * Each file appears whole, with its owner and mode. The server's configuration is written last, so a machine that
 //!   has that file has all others. A repeated command reads the files, and does only what is missing.
 //! * Only the `init` that has made the cluster's keys founds the cluster, and only once.
@@ -48,6 +48,11 @@ fn run(line: &CommandLine) -> Result<()> {
         Command::Gateway(arguments) => commands::gateway::run(&layout()?, arguments),
         Command::Cli { arguments, .. } => commands::client::run(&layout()?, arguments),
         Command::Renew { dry_run } => commands::renew::run(&layout()?, *dry_run),
+        Command::Update(arguments) => commands::update::run(&layout()?, arguments),
+        Command::Status => commands::status::run(&layout()?),
+        Command::Stop(arguments) => commands::stop::run(&layout()?, arguments),
+        Command::Recover(arguments) => commands::recover::run(&layout()?, arguments),
+        Command::Reset { yes } => commands::reset::run(&layout()?, *yes),
         Command::CheckServer(arguments) => commands::check_server::run(arguments),
         Command::Completions { shell } => {
             // Into memory first: the generator panics where it cannot write.

@@ -1,11 +1,12 @@
-//! What `init` and `join` share: from a machine in any state to a running node.
+//! What `init`, `join` and `update` share: from a machine in any state to a running node.
 
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use redisraft_model::server::version::{Server, can_follow};
 use redisraft_resp::{Reply, info_field};
 
+use super::members::Member;
 use crate::address::{self, Address};
 use crate::cli::{PAGE, StartArguments};
 use crate::connection::{Connection, Failure, reach};
@@ -13,8 +14,9 @@ use crate::files::node::{self, Node};
 use crate::files::plan::Plan;
 use crate::machine::layout::Layout;
 use crate::machine::plain_server::{self, PlainServer};
+use crate::machine::programs::Programs;
 use crate::machine::service::Service;
-use crate::machine::{advice, ports};
+use crate::machine::{advice, ports, processes};
 use crate::{Result, note};
 
 /// How long the other nodes may take to link with a new one.
@@ -42,18 +44,19 @@ pub enum Start {
 impl Start {
     /// Looks at the machine, and changes nothing. `is_set_up` says whether the node's files exist.
     pub fn check(layout: &Layout, node: &Node, is_set_up: bool, data: LocalData) -> Result<Start> {
-        if is_set_up && reach(&node.address.for_peers()?).is_ok() {
-            return Ok(Start::Running);
-        }
         if is_set_up && plain_server::node_has_log(layout)? {
-            return Ok(Start::Stopped);
+            let runs = processes::of_node(layout)?.is_some();
+            return Ok(if runs { Start::Running } else { Start::Stopped });
+        }
+        if is_set_up && reach(&node.address.for_peers()?.on_this_machine()).is_ok() {
+            return Ok(Start::Running);
         }
         let server = PlainServer::inspect(layout)?;
         check_unused(&server, data)?;
         let ips = ports::listening_ips(&node.address, &node.cluster.seeds);
         for port in node.ports()? {
             // The plain server gives its port up.
-            if server.address().is_none_or(|plain| plain.port != port) {
+            if !server.listens_on(port) {
                 ports::check_free(&ips, port, "give this node another port, as HOST:PORT")?;
             }
         }
@@ -69,7 +72,7 @@ impl Start {
         arguments: &StartArguments,
     ) -> Result<bool> {
         if let Start::Fresh(server) = self
-            && let Some(address) = server.address()
+            && let Some(address) = server.place()
         {
             let state = if server.data.is_some() { "keeps its data" } else { "is empty" };
             note(&format!(
@@ -84,14 +87,69 @@ impl Start {
         plan.carry_out()?;
         service.enable()?;
         match self {
-            Start::Running => {}
-            Start::Stopped => service.start()?,
+            Start::Running if !is_outdated(layout)? => {}
+            Start::Running if !layout.has_systemd() => {
+                return Err(format!(
+                    "the running node does not listen where its files say. Run `{} stop`, and repeat this command",
+                    layout.program()
+                ));
+            }
+            Start::Running | Start::Stopped => service.start()?,
             Start::Fresh(server) => {
                 server.prepare_for_restart(layout)?;
                 service.start()?;
             }
         }
         Ok(true)
+    }
+}
+
+/// Whether the running node would start with another file or other addresses.
+fn is_outdated(layout: &Layout) -> Result<bool> {
+    let node = Node::require(layout)?;
+    let wanted = ports::bound_ips(&node::settings(layout)?.words("bind"));
+    let listening = processes::of_node(layout)?.map(processes::listening_addresses).unwrap_or_default();
+    // A server that has just started listens nowhere yet.
+    if !listening.is_empty() && wanted.iter().any(|ip| !listening.contains(&(*ip, node.address.port).into()))
+    {
+        return Ok(true);
+    }
+    // The wait for the server explains why it does not answer.
+    let asked = node
+        .connect()
+        .and_then(|mut it| Ok((it.info(&["server"])?, it.call(&["CONFIG", "GET", "raft.addr"])?)));
+    Ok(asked.is_ok_and(|(info, address)| {
+        let address =
+            address.field("raft.addr").and_then(Reply::text).and_then(|it| Address::parse(&it).ok());
+        let file = info_field(&info, "config_file").map(Path::new);
+        address != Some(node.address) || layout.has_systemd() && file != Some(&layout.own_config())
+    }))
+}
+
+/// Fails if this machine's server is older than that of each member. The cluster has the oldest server lead, so every
+/// program would lose the commands that this one lacks.
+pub fn check_server(programs: &Programs, members: &[Member]) -> Result<()> {
+    compare_servers(programs.release()?, &Vec::from_iter(members.iter().filter_map(|member| member.server)))
+}
+
+fn compare_servers(own: Server, servers: &[Server]) -> Result<()> {
+    match servers.first() {
+        Some(theirs) if servers.iter().all(|theirs| !can_follow(own, *theirs)) => Err(format!(
+            "this machine has {own}, and the members have {theirs}. Programs would lose the commands that {own} \
+             lacks, so install the members' server here first"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Fails if a removed witness would join as a witness again, although nobody has asked for that.
+pub fn check_role(layout: &Layout, node: &Node, wants_witness: bool) -> Result<()> {
+    match node.is_witness && !wants_witness {
+        true => Err(format!(
+            "this machine was a witness. Add --witness, or run `{} reset` first to make it a full node",
+            layout.program()
+        )),
+        false => Ok(()),
     }
 }
 
@@ -119,7 +177,7 @@ pub fn plan_new_node(plan: &mut Plan, layout: &Layout, node: &Node, module: &Pat
     let ips = ports::listening_ips(&node.address, &node.cluster.seeds);
     if ips.iter().any(|ip| ip.is_unspecified()) {
         note(&format!(
-            "The name {} means only a loopback address here, so the node listens on all addresses.",
+            "{} means no address of this machine in the network, so the node listens on all addresses.",
             node.address.host
         ));
     }
@@ -128,13 +186,22 @@ pub fn plan_new_node(plan: &mut Plan, layout: &Layout, node: &Node, module: &Pat
 }
 
 /// Chooses the address of this machine's node: `given`, or the one of `seeds` that is here.
-pub fn own_address(seeds: &[Address], given: Option<&Address>, cure: &str) -> Result<Address> {
+pub fn own_address(
+    seeds: &[Address],
+    given: Option<&Address>,
+    is_behind_nat: bool,
+    cure: &str,
+) -> Result<Address> {
     let calling_ip = || seeds.iter().filter(|seed| seed.own_ips().is_empty()).find_map(Address::calling_ip);
     let hint = || calling_ip().map_or(String::new(), |ip| format!(", whose address is {ip}"));
     if let Some(given) = given {
         given.resolve()?;
-        return match given.own_ips().is_empty() {
-            true => Err(format!("--address {} is not this machine{}", given.short(), hint())),
+        return match given.own_ips().is_empty() && !is_behind_nat {
+            true => Err(format!(
+                "--address {} is not this machine{}. If a router passes that address on to here, add --behind-nat",
+                given.short(),
+                hint()
+            )),
             false => Ok(given.clone()),
         };
     }
@@ -148,9 +215,7 @@ pub fn own_address(seeds: &[Address], given: Option<&Address>, cure: &str) -> Re
 
 /// Fails if other machines would take `own` for themselves.
 pub fn check_reachable_name(own: &Address, seeds: &[Address]) -> Result<()> {
-    let is_local_everywhere =
-        own.host == "localhost" || own.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    match seeds.iter().find(|seed| is_local_everywhere && !seed.is_loopback()) {
+    match seeds.iter().find(|seed| own.is_local_everywhere() && !seed.is_loopback()) {
         Some(other) => Err(format!(
             "{} cannot reach this machine as {}: give its name or address in the network",
             other.short(),
@@ -213,4 +278,22 @@ pub fn wait_until_ready(node: &Node, service: &mut Service, timeout: u64) -> Res
     service.note_boot();
     advice::note_overcommit();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_joins_unless_it_is_older_than_that_of_each_member() {
+        for (own, members, joins) in [
+            ("redis 7.0.15", "redis 8.0.2,redis 8.8.0", false),
+            ("redis 8.8.0", "valkey 9.1.0", false),
+            ("redis 8.0.2", "redis 8.0.5,redis 8.8.0", true),
+            ("valkey 8.0.1", "redis 7.2.4", true),
+        ] {
+            let servers: Vec<_> = members.split(',').map(|server| server.parse().unwrap()).collect();
+            assert_eq!(compare_servers(own.parse().unwrap(), &servers).is_ok(), joins, "{own}");
+        }
+    }
 }

@@ -22,7 +22,7 @@ pub fn run(layout: &Layout, arguments: &[OsString]) -> Result<()> {
         }
         // `-c` follows an administrator's command to the leader.
         command.args(["-c", "--tls", "--cacert"]).arg(node::authorities_file(layout));
-        (node.address, node.cluster.administrator)
+        (node.address.on_this_machine(), node.cluster.administrator)
     } else if let Some(gateway) = Gateway::read(layout)? {
         (gateway.address, gateway.program)
     } else {

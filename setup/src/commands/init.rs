@@ -1,23 +1,28 @@
 //! `redis-raft init`: the first node of a new cluster.
 
+use std::time::{Duration, Instant};
+
 use redisraft_model::settings::MAX_SEEDS;
 use redisraft_resp::info_field;
 use redisraft_text::random_hex;
 
 use super::bring_up::{self, LocalData, Start};
-use super::{members, restore};
+use super::{members, reset, restore};
 use crate::address::{self, Address};
 use crate::certificates::Authority;
 use crate::cli::{ADD_NODE_PAGE, InitArguments, PAGE};
 use crate::connection::{Connection, Login, reach};
 use crate::files::node::{self, Node};
 use crate::files::plan::{Access, Plan};
-use crate::machine::advice;
 use crate::machine::layout::Layout;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
+use crate::machine::{advice, plain_server};
 use crate::token::NodeToken;
 use crate::{Result, files, note, say};
+
+/// How long the `init` of another machine may take to give way.
+const GIVING_WAY: Duration = Duration::from_secs(20);
 
 pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let seeds = Address::parse_list(&arguments.hosts.join(" "))?;
@@ -70,6 +75,14 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let timeout = arguments.start.timeout;
     bring_up::wait_for_server(layout, &node, &mut service, timeout)?;
     if !is_founded {
+        if let Some(rival) = find_rival(layout, &node)? {
+            reset::take_back(layout, &mut service, &start)?;
+            return Err(format!(
+                "{} runs `init` too, so this machine has given way, and is as it was. One machine founds the \
+                 cluster, and prints the `redis-raft join` for the others",
+                rival.short()
+            ));
+        }
         found(layout, &node, &mut service, timeout, &source)?;
         std::fs::remove_file(&founder_file)
             .map_err(|error| format!("{}: {error}", founder_file.display()))?;
@@ -84,7 +97,8 @@ fn is_part(part: &[Address], whole: &[Address]) -> bool {
 
 fn new_node(seeds: Vec<Address>, beside: Option<NodeToken>, arguments: &InitArguments) -> Result<Node> {
     check_seeds(&seeds)?;
-    let address = bring_up::own_address(&seeds, arguments.address.as_ref(), "Name this machine too")?;
+    let cure = "Name this machine too. Behind NAT, add --address HOST --behind-nat";
+    let address = bring_up::own_address(&seeds, arguments.address.as_ref(), arguments.behind_nat, cure)?;
     if !seeds.contains(&address) {
         return Err(format!("--address {} must be one of {}", address.short(), address::listed(&seeds)));
     }
@@ -179,6 +193,28 @@ fn check_repeated(
         cluster.name,
         address::listed(&cluster.seeds)
     ))
+}
+
+/// The seed to which this machine's `init` must give way.
+///
+/// Each `init` looks while its own server has the port for peers open. So of two that run at once, one at least sees the
+/// other. The higher address gives way at once. The lower one waits for that, as the higher one may not have seen it.
+fn find_rival<'a>(layout: &Layout, node: &'a Node) -> Result<Option<&'a Address>> {
+    if plain_server::node_has_log(layout)? {
+        return Ok(None);
+    }
+    let (started, own) = (Instant::now(), node.address.to_string());
+    let mut rivals: Vec<_> = node.cluster.seeds.iter().filter(|seed| **seed != node.address).collect();
+    rivals.sort_by_key(|seed| seed.to_string());
+    loop {
+        rivals.retain(|seed| seed.for_peers().is_ok_and(|peers| reach(&peers).is_ok()));
+        match rivals.first() {
+            Some(lowest) if lowest.to_string() > own && started.elapsed() < GIVING_WAY => {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+            lowest => return Ok(lowest.copied()),
+        }
+    }
 }
 
 fn found(layout: &Layout, node: &Node, service: &mut Service, timeout: u64, source: &str) -> Result<()> {

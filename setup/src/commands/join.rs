@@ -32,7 +32,7 @@ pub fn run(layout: &Layout, arguments: &JoinArguments) -> Result<()> {
         node.plan_update(&mut plan, layout, seeds, &password)?;
         node::plan_include(&mut plan, layout)?;
     } else {
-        check_cluster(&mut node)?;
+        check_cluster(&mut node, &programs)?;
         bring_up::plan_new_node(&mut plan, layout, &node, &programs.module)?;
     }
     // An `init` that was interrupted here must not found a cluster with the token's keys.
@@ -49,10 +49,11 @@ pub fn run(layout: &Layout, arguments: &JoinArguments) -> Result<()> {
     let mut connection = bring_up::wait_for_server(layout, &node, &mut service, timeout)?;
     if matches!(connection.call(&["RAFT.HEALTH"]), Err(Failure::Refused(reason)) if reason.contains("removed"))
     {
+        bring_up::check_role(layout, &node, arguments.witness)?;
         rejoin(&node, connection).map_err(|failure| node.failed(layout, &failure))?;
     }
     bring_up::wait_until_ready(&node, &mut service, timeout)?;
-    note(&format!("\n`{} cli RAFT.STATUS` shows the cluster.", layout.program()));
+    note(&format!("\n`{} status` shows the cluster.", layout.program()));
     Ok(())
 }
 
@@ -78,7 +79,8 @@ fn rejoin(node: &Node, connection: Connection) -> std::result::Result<(), Failur
 
 fn new_node(mut cluster: NodeToken, arguments: &JoinArguments) -> Result<Node> {
     let cure = "To add this machine as a further node, give its name or address with --address";
-    let mut address = bring_up::own_address(&cluster.seeds, arguments.address.as_ref(), cure)?;
+    let mut address =
+        bring_up::own_address(&cluster.seeds, arguments.address.as_ref(), arguments.behind_nat, cure)?;
     // Under a second name, a machine that has lost its disk would not take the place of its former self.
     let own = address.resolve()?;
     let is_same = |seed: &&Address| seed.resolve().is_ok_and(|found| found.iter().any(|it| own.contains(it)));
@@ -97,7 +99,7 @@ fn new_node(mut cluster: NodeToken, arguments: &JoinArguments) -> Result<Node> {
 }
 
 /// Checks that a member takes the token, that all members can be reached, and the clock. Adds the members to the seeds.
-fn check_cluster(node: &mut Node) -> Result<()> {
+fn check_cluster(node: &mut Node, programs: &Programs) -> Result<()> {
     let cluster = &mut node.cluster;
     let others: Vec<_> = cluster.seeds.iter().filter(|seed| **seed != node.address).cloned().collect();
     if others.is_empty() {
@@ -113,6 +115,9 @@ fn check_cluster(node: &mut Node) -> Result<()> {
     )?;
     members::check_clock(&asked, clock)?;
     let others: Vec<_> = members.into_iter().filter(|member| member.address != node.address).collect();
+    if !node.is_witness {
+        bring_up::check_server(programs, &others)?;
+    }
     members::check_ports(&others, &cluster.authority.trusted)?;
     let addresses: Vec<_> = others.into_iter().map(|member| member.address).collect();
     cluster.seeds = address::union(&cluster.seeds, &addresses);

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use redisraft_model::server::version::Server;
 use redisraft_resp::Reply;
 use rustls::pki_types::CertificateDer;
 
@@ -16,6 +17,8 @@ pub struct Member {
     pub address: Address,
     peer_address: Address,
     is_down: bool,
+    /// Its server, if that is known and has a dataset.
+    pub server: Option<Server>,
 }
 
 /// Logs in at the first of `seeds` that `accept` takes. Otherwise the error has the failure of each.
@@ -52,7 +55,9 @@ pub fn list(connection: &mut Connection) -> std::result::Result<Vec<Member>, Fai
         let text = |name| map.field(name)?.text();
         let address = |name| Address::parse(&text(name)?).ok();
         let is_down = text("state").is_some_and(|state| state == "down");
-        Some(Member { address: address("addr")?, peer_address: address("peer_addr")?, is_down })
+        let is_witness = text("role").is_some_and(|role| role == "witness");
+        let server = text("server").and_then(|server| server.parse().ok()).filter(|_| !is_witness);
+        Some(Member { address: address("addr")?, peer_address: address("peer_addr")?, is_down, server })
     };
     let members: Vec<_> =
         status.field("members").iter().flat_map(|it| it.elements()).filter_map(member).collect();

@@ -5,8 +5,13 @@ pub mod client;
 pub mod gateway;
 pub mod init;
 pub mod join;
+pub mod recover;
 pub mod renew;
+pub mod reset;
+pub mod status;
+pub mod stop;
 pub mod token;
+pub mod update;
 
 mod bring_up;
 mod members;

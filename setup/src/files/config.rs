@@ -101,14 +101,27 @@ pub fn quoted(value: impl AsRef<Path>) -> String {
 
 /// `text` with one line for the setting `name`, in the place of its first line or at the end. All else stays.
 pub fn with_setting(text: &str, name: &str, value: &str) -> String {
-    let (mut new, mut result) = (Some(format!("{name} {value}\n")), String::new());
-    for line in text.lines() {
-        match Line::parse(Path::new(""), 0, line).is_some_and(|line| line.name == name) {
-            true => result.extend(new.take()),
-            false => result.extend([line, "\n"]),
+    String::from_utf8_lossy(&bytes_with_setting(text.as_bytes(), name, value)).into_owned()
+}
+
+/// Like [`with_setting`]. The server reads bytes, so a comment may have any encoding.
+pub fn bytes_with_setting(text: &[u8], name: &str, value: &str) -> Vec<u8> {
+    let mut new = Some(format!("{name} {value}\n"));
+    let mut result =
+        edited(Path::new(""), text, |line| (line.name == name).then(|| new.take().unwrap_or_default()));
+    result.extend(new.unwrap_or_default().bytes());
+    result
+}
+
+/// `text` with each line replaced for which `replace` returns a text. The last line gets its end.
+pub fn edited(path: &Path, text: &[u8], mut replace: impl FnMut(&Line) -> Option<String>) -> Vec<u8> {
+    let mut result = Vec::new();
+    for (index, bytes) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        match Line::parse(path, index + 1, &String::from_utf8_lossy(bytes)).and_then(|line| replace(&line)) {
+            Some(new) => result.extend(new.bytes()),
+            None => result.extend(bytes.strip_suffix(b"\n").unwrap_or(bytes).iter().chain(b"\n")),
         }
     }
-    result.extend(new);
     result
 }
 

@@ -3,18 +3,20 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use redisraft_config::config_lines::Line;
 use redisraft_model::settings::password_file;
 
-use super::config::{Config, quoted, with_setting};
+use super::config::{Config, bytes_with_setting, edited, quoted};
 use super::plan::{Access, Plan};
 use super::read;
-use crate::Result;
 use crate::address::{self, Address, DEFAULT_PORT};
 use crate::certificates::{self, Authority, Identity};
 use crate::cli::{PAGE, PASSWORD_PAGE};
 use crate::connection::{Connection, Failure, Login};
 use crate::machine::layout::Layout;
+use crate::machine::{plain_server, ports};
 use crate::token::NodeToken;
+use crate::{Result, note};
 
 const REPLICATION_PORT: u16 = 6380;
 
@@ -60,11 +62,7 @@ impl Node {
         let trusted_file = authorities_file(layout);
         let authority = Authority::from_pem(&read(&trusted_file)?, &read(&key_file)?)
             .map_err(|error| format!("{} and {}: {error}", trusted_file.display(), key_file.display()))?;
-        // `CONFIG REWRITE` saves changed values in the main file, behind the `include`.
-        let config = match is_included(layout)? {
-            true => Config::read_with_includes(&layout.main_config, &layout.main_config)?,
-            false => Config::read(path)?,
-        };
+        let config = if is_included(layout)? { settings(layout)? } else { Config::read(path)? };
         let needed = |name| config.value(name).ok_or_else(|| format!("{} has no {name}", path.display()));
         let is_on = |name| config.value(name).is_some_and(|value| value.eq_ignore_ascii_case("yes"));
         let password = match config.value("raft.cluster-password-file").filter(|file| !file.is_empty()) {
@@ -97,8 +95,13 @@ impl Node {
 
     /// Connects to the node as the administrator.
     pub fn connect(&self) -> std::result::Result<Connection, Failure> {
-        Connection::encrypted(&self.address, &self.cluster.authority.trusted)?
+        Connection::to_own_node(&self.address, &self.cluster.authority.trusted)?
             .log_in(&self.cluster.administrator)
+    }
+
+    /// Connects to another member with this node's login.
+    pub fn connect_to(&self, member: &Address) -> std::result::Result<Connection, Failure> {
+        Connection::encrypted(member, &self.cluster.authority.trusted)?.log_in(&self.cluster.administrator)
     }
 
     /// Explains a failure of [`Node::connect`], or of a command.
@@ -148,7 +151,36 @@ impl Node {
         Ok(())
     }
 
-    /// Gives an existing node these seeds and this password. All other lines stay.
+    /// Gives an existing node this address, and a certificate for it.
+    pub fn plan_move(&mut self, plan: &mut Plan, layout: &Layout, address: &Address) -> Result<()> {
+        plan_identity(plan, layout, self.cluster.authority.issue(&address.host)?);
+        let others: Vec<_> =
+            self.cluster.seeds.iter().filter(|seed| **seed != self.address).cloned().collect();
+        let seeds = address::union(&others, std::slice::from_ref(address));
+        let settings = [
+            ("raft.addr", address.to_string()),
+            ("raft.peer-addr", address.for_peers()?.to_string()),
+            ("tls-port", address.port.to_string()),
+            ("raft.seeds", address::joined(&seeds)),
+        ];
+        (self.address, self.cluster.seeds) = (address.clone(), seeds);
+        plan_settings(plan, layout, settings.map(|(name, value)| (name, value.clone(), value)).into())
+    }
+
+    /// The value that `bind` needs, unless the present one will do.
+    fn new_bind(&self, layout: &Layout, seeds: &[Address]) -> Result<Option<String>> {
+        // A name that does not resolve just now says nothing of the machine's addresses.
+        if self.address.resolve().is_err() {
+            return Ok(None);
+        }
+        let (words, ips) = (settings(layout)?.words("bind"), ports::listening_ips(&self.address, seeds));
+        let value = ports::bind_value(&self.address, &ips);
+        // Release 0.6.0 has written the addresses of a name, and not the name.
+        let is_unedited = ports::bound_ips(&words) == ips;
+        Ok((words.join(" ") != value && (is_unedited || !ports::serves(&words, &ips))).then_some(value))
+    }
+
+    /// Gives an existing node these seeds and this password, and a `bind` that suits its address now. All other lines stay.
     pub fn plan_update(
         &mut self,
         plan: &mut Plan,
@@ -156,7 +188,7 @@ impl Node {
         seeds: Vec<Address>,
         password: &str,
     ) -> Result<()> {
-        let mut settings = Vec::new();
+        let mut settings = Vec::from_iter(self.new_bind(layout, &seeds)?.map(|it| ("bind", it.clone(), it)));
         if seeds != self.cluster.seeds {
             settings.push(("raft.seeds", address::joined(&seeds), address::joined(&seeds)));
         }
@@ -164,20 +196,7 @@ impl Node {
             let names = ["requirepass", "raft.cluster-password"];
             settings.extend(names.map(|name| (name, quoted(password), "(hidden)".into())));
         }
-        // `CONFIG REWRITE` may have saved a line in the main file, where it overrides the node's.
-        let saved = Config::read(&layout.main_config)?;
-        let mut overriding = settings.clone();
-        overriding.retain(|(name, ..)| name.starts_with("raft.") && saved.value(name).is_some());
-        for (path, settings) in [(&layout.node_config, settings), (&layout.main_config, overriding)] {
-            if !settings.is_empty() {
-                let text = settings
-                    .iter()
-                    .fold(read(path)?, |text, (name, value, _)| with_setting(&text, name, value));
-                let shown: String =
-                    settings.iter().map(|(name, _, shown)| format!("{name} {shown}\n")).collect();
-                plan.file(&target(path)?, Access::Unchanged, text, &shown);
-            }
-        }
+        plan_settings(plan, layout, settings)?;
         (self.cluster.seeds, self.cluster.administrator.password) = (seeds, password.into());
         Ok(())
     }
@@ -185,7 +204,7 @@ impl Node {
     fn config(&self, layout: &Layout, module: &Path, ips: &[IpAddr], password: &str) -> Result<String> {
         let (address, peers, cluster) = (&self.address, self.address.for_peers()?, &self.cluster);
         let optional = |is_needed: bool, text: String| if is_needed { text } else { String::new() };
-        let bind = ips.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
+        let bind = ports::bind_value(address, ips);
         let witness =
             optional(self.is_witness, "\n# It votes, and keeps no dataset.\nraft.witness yes\n".into());
         let user = &cluster.administrator.user;
@@ -261,11 +280,34 @@ pub fn plan_directories(plan: &mut Plan, layout: &Layout) {
     plan.directory(&layout.backups, Access::ServerOwns);
 }
 
-/// Makes the main configuration include the node's. From then on the server starts as a node.
+/// Gives an existing node these settings, each with its name, its value, and what a dry run shows of that.
+fn plan_settings(plan: &mut Plan, layout: &Layout, settings: Vec<(&str, String, String)>) -> Result<()> {
+    // `CONFIG REWRITE` may have saved a line in the main file, behind the `include`, where it overrides the node's.
+    let saved = Config::read(&layout.main_config)?;
+    let behind = saved.lines().iter().skip_while(|line| !includes_node(layout, line));
+    let mut overriding = settings.clone();
+    overriding.retain(|(name, ..)| behind.clone().any(|line| line.name == *name));
+    for (path, settings) in [(&layout.node_config, settings), (&layout.main_config, overriding)] {
+        if !settings.is_empty() {
+            let path = target(path)?;
+            let set = |text: Vec<u8>, (name, value, _): &(&str, String, String)| {
+                bytes_with_setting(&text, name, value)
+            };
+            let text = settings.iter().fold(plan.content(&path)?, set);
+            let shown: String = settings.iter().map(|(name, _, shown)| format!("{name} {shown}\n")).collect();
+            plan.file(&path, Access::Unchanged, text, &shown);
+        }
+    }
+    Ok(())
+}
+
+/// Gives the node a main configuration that includes the node's, and under systemd its unit. From then on the server
+/// starts as a node.
 pub fn plan_include(plan: &mut Plan, layout: &Layout) -> Result<()> {
-    let (main, include) = (&layout.main_config, format!("include {}\n", quoted(&layout.node_config)));
+    let (main, own) = (&layout.main_config, layout.own_config());
+    let (include, is_node) = (format!("include {}\n", quoted(&layout.node_config)), is_included(layout)?);
     match &layout.directory {
-        _ if is_included(layout)? => {}
+        _ if is_node && own == *main => {}
         Some(directory) if !main.exists() => {
             let (data, log, pid) =
                 (quoted(&layout.data), quoted(&layout.node_log), quoted(directory.join("node.pid")));
@@ -273,13 +315,63 @@ pub fn plan_include(plan: &mut Plan, layout: &Layout) -> Result<()> {
             plan.file(main, Access::ServerOwns, text.clone(), &text);
         }
         _ => {
-            // `CONFIG REWRITE` would leave settings there that suit only a node.
-            let (text, copy) = (read(main)?, main.with_extension("conf.before-raft"));
-            plan.file(&copy, Access::ServerOwns, text.clone(), &format!("(a copy of {})", main.display()));
-            plan.file(&target(main)?, Access::Unchanged, format!("{}\n{include}", text.trim_end()), &include);
+            let (file, copy) = (target(main)?, format!("(a copy of {})", main.display()));
+            let former = plan.content(&file)?;
+            let text = if is_node {
+                former.clone()
+            } else {
+                [for_node(main, &former), include.clone().into()].concat()
+            };
+            if own == *main {
+                // `CONFIG REWRITE` would leave settings there that suit only a node.
+                if *main == layout.plain_config {
+                    plan.file(&layout.former_config(), Access::ServerOwns, former, &copy);
+                }
+                plan.file(&file, Access::Unchanged, text, &include);
+            } else {
+                plan.file(&own, Access::ServerOwns, text, &format!("{copy}\n{include}"));
+            }
         }
     }
+    if layout.has_systemd() {
+        let text = drop_in(layout, &own)?;
+        plan.file(&layout.drop_in(), Access::Everybody, text.clone(), &text);
+    }
     Ok(())
+}
+
+/// The plain server's configuration without the lines that do not suit a node.
+fn for_node(path: &Path, text: &[u8]) -> Vec<u8> {
+    edited(path, text, |line| {
+        let reason = plain_server::reason_to_leave_out(line)?;
+        // Further words may be a password.
+        let start = format!("{} {}", line.name, line.words().first()?);
+        note(&format!("The node leaves out `{start}` of {line}, as {reason}."));
+        Some(format!("# redis-raft has left out: {start}\n"))
+    })
+}
+
+/// The unit keeps Debian's name and sandbox. So Debian's package restarts the node, and nothing starts a plain server on
+/// the node's directory.
+fn drop_in(layout: &Layout, config: &Path) -> Result<String> {
+    let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
+    Ok(format!(
+        "# This unit runs a node of redis-raft. `redis-raft` writes this file, so edit the unit by `systemctl edit`.
+
+[Unit]
+# The node needs names until it has stopped.
+After=nss-lookup.target
+
+[Service]
+ExecStart=
+ExecStart=/usr/bin/{server} {config} --supervised systemd --daemonize no
+# The node waits until the cluster can spare it. `redis-raft stop --now` does not wait.
+ExecStop=-+{program} --server {server} stop --from-unit
+",
+        server = format_args!("{}-server", layout.product),
+        config = config.display(),
+        program = quoted(program),
+    ))
 }
 
 /// The file to edit. Configuration management may have put a link in its place.
@@ -287,16 +379,23 @@ fn target(path: &Path) -> Result<PathBuf> {
     path.canonicalize().map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn is_included(layout: &Layout) -> Result<bool> {
-    Ok(Config::read(&layout.main_config)?
-        .values("include")
-        .iter()
-        .any(|file| Path::new(file) == layout.node_config))
+/// All lines with which the server starts. `CONFIG REWRITE` saves changed values in the main file, behind the `include`.
+pub fn settings(layout: &Layout) -> Result<Config> {
+    Config::read_with_includes(&layout.main_config, &layout.main_config)
+}
+
+pub fn is_included(layout: &Layout) -> Result<bool> {
+    Ok(Config::read(&layout.main_config)?.lines().iter().any(|line| includes_node(layout, line)))
+}
+
+pub fn includes_node(layout: &Layout, line: &Line) -> bool {
+    line.name == "include" && Path::new(&line.joined()) == layout.node_config
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::config::with_setting;
 
     fn node(name: &str, password: &str) -> Node {
         let cluster = NodeToken {

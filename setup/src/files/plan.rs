@@ -25,7 +25,7 @@ enum Content {
     Directory,
     /// `shown` stands for the text in a dry run, and has no secret.
     Text {
-        text: String,
+        text: Vec<u8>,
         shown: String,
     },
 }
@@ -54,10 +54,19 @@ impl<'a> Plan<'a> {
     }
 
     /// Does nothing if the file has this text.
-    pub fn file(&mut self, path: &Path, access: Access, text: String, shown: &str) {
-        if !fs::read(path).is_ok_and(|present| present == text.as_bytes()) {
+    pub fn file(&mut self, path: &Path, access: Access, text: impl Into<Vec<u8>>, shown: &str) {
+        let text = text.into();
+        if !self.content(path).is_ok_and(|present| present == text) {
             let content = Content::Text { text, shown: shown.into() };
             self.items.push(Item { path: path.into(), access, content });
+        }
+    }
+
+    /// What the file will hold after the items so far.
+    pub fn content(&self, path: &Path) -> Result<Vec<u8>> {
+        match self.items.iter().rfind(|item| item.path == path).map(|item| &item.content) {
+            Some(Content::Text { text, .. }) => Ok(text.clone()),
+            _ => fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display())),
         }
     }
 
@@ -137,9 +146,7 @@ impl<'a> Plan<'a> {
                 draft.persist(&item.path).map_err(|error| error.error)?;
                 File::open(parent)?.sync_all()
             }
-            Content::Text { text, .. } => {
-                redisraft_text::file::replace(&item.path, text.as_bytes(), set_rights)
-            }
+            Content::Text { text, .. } => redisraft_text::file::replace(&item.path, text, set_rights),
         }
     }
 }

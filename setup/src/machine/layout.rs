@@ -7,6 +7,7 @@ use nix::unistd::{User, geteuid};
 use crate::Result;
 
 const PRODUCTS: [&str; 2] = ["redis", "valkey"];
+const OWN_CONFIG: &str = "/etc/NAME/NAME-node.conf";
 
 pub struct Layout {
     /// `redis` or `valkey`, as in the names of Debian's files and units.
@@ -17,7 +18,10 @@ pub struct Layout {
     pub server: Option<PathBuf>,
     /// Who runs the server, unless that is the present user.
     pub user: Option<User>,
-    /// The configuration with which a node's server starts. It includes `node_config`.
+    /// The configuration of the machine's plain server.
+    pub plain_config: PathBuf,
+    /// The configuration with which a node's server starts. It includes `node_config`. This is `plain_config` until
+    /// [`Layout::own_config`] exists.
     pub main_config: PathBuf,
     pub node_config: PathBuf,
     pub gateway_config: PathBuf,
@@ -50,6 +54,7 @@ impl Layout {
             product: PRODUCTS[0],
             server: server.map(Path::to_owned),
             user: None,
+            plain_config: inner("redis.conf"),
             main_config: inner("redis.conf"),
             node_config: inner("raft.conf"),
             gateway_config: inner("gateway.conf"),
@@ -89,12 +94,14 @@ impl Layout {
         )?;
         let user = User::from_name(product).ok().flatten();
         let path = |text: &str| PathBuf::from(text.replace("NAME", product));
+        let (plain_config, own_config) = (path("/etc/NAME/NAME.conf"), path(OWN_CONFIG));
         Ok(Layout {
             product,
             directory: None,
             server: Some(program(product)),
             user: Some(user.ok_or(format!("there is no user {product}: install {product}-server again"))?),
-            main_config: path("/etc/NAME/NAME.conf"),
+            main_config: if own_config.exists() { own_config } else { plain_config.clone() },
+            plain_config,
             node_config: path("/etc/NAME/raft.conf"),
             gateway_config: path("/etc/NAME/NAME-gateway.conf"),
             keys: path("/etc/redis-raft"),
@@ -109,6 +116,25 @@ impl Layout {
     pub fn has_systemd(&self) -> bool {
         // The test of sd_booted(3).
         self.directory.is_none() && Path::new("/run/systemd/system").is_dir()
+    }
+
+    /// The main configuration that a node should have. Debian's package may replace its own file at an upgrade. Without
+    /// systemd, a supervisor that this program does not know has that file's name.
+    pub fn own_config(&self) -> PathBuf {
+        match self.has_systemd() {
+            true => OWN_CONFIG.replace("NAME", self.product).into(),
+            false => self.main_config.clone(),
+        }
+    }
+
+    /// The former text of `plain_config`, if the node has taken that file over.
+    pub fn former_config(&self) -> PathBuf {
+        self.plain_config.with_extension("conf.before-raft")
+    }
+
+    /// The file that makes Debian's unit the node's. `packaging/debian/postinst` looks for it.
+    pub fn drop_in(&self) -> PathBuf {
+        format!("/etc/systemd/system/{}-server.service.d/redis-raft-node.conf", self.product).into()
     }
 
     /// The program with the flags that select this layout, for a command that the user is told to run here.

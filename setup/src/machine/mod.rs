@@ -4,5 +4,6 @@ pub mod advice;
 pub mod layout;
 pub mod plain_server;
 pub mod ports;
+pub mod processes;
 pub mod programs;
 pub mod service;

@@ -42,12 +42,12 @@ impl Programs {
 
     /// All that the server prints when it is run with these arguments.
     fn said(&self, arguments: &[&str]) -> Result<String> {
-        let output = Command::new(&self.server).args(arguments).stdin(Stdio::null()).output();
+        let output = server_command(&self.server).args(arguments).stdin(Stdio::null()).output();
         let output = output.map_err(|error| format!("cannot run {}: {error}", self.server.display()))?;
         Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 
-    fn release(&self) -> Result<Server> {
+    pub fn release(&self) -> Result<Server> {
         version(&self.said(&["--version"])?).ok_or_else(|| {
             format!("{} is no Redis or Valkey server: its --version names none", self.server.display())
         })
@@ -64,6 +64,22 @@ impl Programs {
             }
         }
     }
+}
+
+/// Newer servers exit if the environment names a locale that the machine lacks, as one that ssh has passed on may be.
+pub fn server_command(server: &Path) -> Command {
+    let mut command = Command::new(server);
+    command.env("LC_ALL", "C");
+    command
+}
+
+/// Finds `raftlog-tool`, if possible the one that came with this program.
+pub fn find_log_tool() -> Result<PathBuf> {
+    const TOOL: &str = "raftlog-tool";
+    let beside = env::current_exe().unwrap_or_default().with_file_name(TOOL);
+    find_program(&beside).or_else(|| find_program(TOOL.as_ref())).ok_or_else(|| {
+        format!("{TOOL} is neither beside this program nor in PATH: install the package again")
+    })
 }
 
 /// Reads the output of `--version`. Valkey before 8 calls itself only "Server".
@@ -87,7 +103,7 @@ fn find_program(name: &Path) -> Option<PathBuf> {
     absolute(which(name).ok()?).ok()
 }
 
-fn find_server(layout: &Layout) -> Result<PathBuf> {
+pub fn find_server(layout: &Layout) -> Result<PathBuf> {
     let found = match &layout.server {
         Some(name) => find_program(name),
         None => ["redis-server", "valkey-server"].into_iter().find_map(|name| find_program(name.as_ref())),

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::layout::{Layout, for_shell};
+use super::{processes, programs};
 use crate::{Result, note};
 
 const POLL: Duration = Duration::from_millis(100);
@@ -58,9 +59,20 @@ impl<'a> Service<'a> {
     /// Has the server start at boot, where that is possible.
     pub fn enable(&self) -> Result<()> {
         match self.layout.has_systemd() {
-            true => self.systemctl("enable"),
+            true => systemctl(&["daemon-reload"]).and_then(|_| self.systemctl("enable")),
             false => Ok(()),
         }
+    }
+
+    /// Stops a node that must not wait for its turn. A leader still hands over.
+    pub fn stop_node_now(&self) -> Result<()> {
+        if !self.layout.has_systemd() {
+            return processes::end(processes::of_node(self.layout)?.as_slice());
+        }
+        // With the job in place, systemd does not start the server again. The signal finds nobody if it has ended.
+        systemctl(&["stop", "--no-block", &self.unit])?;
+        let _ = systemctl(&["kill", "--kill-who=main", &self.unit]);
+        self.systemctl("stop")
     }
 
     /// Starts the server. Under systemd this replaces a server that the unit runs.
@@ -70,7 +82,7 @@ impl<'a> Service<'a> {
             return self.systemctl("restart");
         }
         note("Starting the server.");
-        let mut command = Command::new(self.server);
+        let mut command = programs::server_command(self.server);
         // As a child it cannot end unnoticed. In a group of its own it gets no Ctrl-C, and it ignores SIGHUP.
         command.arg(self.config).args(["--daemonize", "no"]).current_dir("/").process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -82,18 +94,9 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    fn systemctl(&self, verb: &str) -> Result<()> {
-        let output = Command::new("systemctl").args([verb, &self.unit]).stdin(Stdio::null()).output();
-        let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(format!(
-                "`systemctl {verb} {}` failed: {}{}",
-                self.unit,
-                String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default(),
-                self.journal_end() + &self.log_end()
-            )),
-        }
+    pub fn systemctl(&self, verb: &str) -> Result<()> {
+        let explained = |error| error + self.journal_end().as_str() + self.log_end().as_str();
+        systemctl(&[verb, &self.unit]).map(drop).map_err(explained)
     }
 
     /// A server reports the mistakes of its configuration there, before it has a log.
@@ -174,5 +177,19 @@ impl<'a> Service<'a> {
                 self.start_line()
             ),
         });
+    }
+}
+
+/// Returns what the command prints.
+pub fn systemctl(words: &[&str]) -> Result<String> {
+    let output = Command::new("systemctl").args(words).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(format!(
+            "`systemctl {}` failed: {}",
+            words.join(" "),
+            String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default()
+        )),
     }
 }

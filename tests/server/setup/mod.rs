@@ -1,8 +1,12 @@
 //! The program `redis-raft`, without systemd. `scripts/checks/setup.sh` has machines with systemd and the package.
 
+mod addresses;
 mod check_server;
 mod lab;
 mod mistakes;
+mod ordinary_machines;
+mod outages;
+mod turns;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -152,7 +156,8 @@ fn nodes_are_added_and_replaced_by_the_lines_of_the_manual() {
 
             lab.run("a", "redis-raft cli -e RAFT.NODE REMOVE e:6379");
             lab.wait_for("e", "redis-raft cli RAFT.HEALTH", "removed");
-            lab.run("e", "redis-raft join TOKEN");
+            lab.refuses("e", "redis-raft join TOKEN", "this machine was a witness");
+            lab.run("e", "redis-raft join TOKEN --witness");
             lab.wait_healthy("e", 4);
 
             // New tokens bring the seeds up to date, without a restart.

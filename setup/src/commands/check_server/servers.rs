@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use redisraft_resp::info_field;
@@ -13,7 +13,7 @@ use crate::Result;
 use crate::address::Address;
 use crate::certificates::Identity;
 use crate::connection::Connection;
-use crate::machine::programs::Programs;
+use crate::machine::programs::{self, Programs};
 
 /// A node listens for its peers at this distance from its port.
 const PEER_OFFSET: u16 = 10_000;
@@ -34,7 +34,7 @@ impl Server {
             (tempfile::tempdir().map_err(|error| format!("no temporary directory: {error}"))?, free_port()?);
         let log =
             File::create(directory.path().join("log")).map_err(|error| format!("no log file: {error}"))?;
-        let mut command = Command::new(&programs.server);
+        let mut command = programs::server_command(&programs.server);
         command
             .args(own)
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--dir"])

@@ -1,0 +1,41 @@
+//! Nodes that are told to stop at once take turns.
+
+use std::thread;
+
+use super::{in_lab, three_nodes_and_a_gateway};
+
+/// What a restart of the unit does. The pause stands for a reboot, and `down` has a file for each node that is out.
+const RESTART: &str = r#"redis-raft stop; own=down/$(basename "$REDIS_RAFT_DIR")
+touch $own; sleep 1; ls down; rm $own; redis-raft update"#;
+
+#[test]
+fn restart_of_all_nodes_at_once_is_a_rolling_one_and_no_wait_lasts_for_ever() {
+    let name = "restart_of_all_nodes_at_once_is_a_rolling_one_and_no_wait_lasts_for_ever";
+    in_lab(name, &["a", "b", "c", "app"], |lab| {
+        three_nodes_and_a_gateway(lab);
+        lab.run("a", "mkdir down");
+        let counting = "exec redis-cli --no-auth-warning -u URL -r -1 -i 0.02 INCR counted >counts";
+        let mut program = lab.shell("app", counting).spawn().unwrap();
+        thread::scope(|scope| {
+            for host in ["a", "b", "c"] {
+                let lab = &*lab;
+                scope.spawn(move || {
+                    let (code, down, notes) = lab.outcome(host, RESTART);
+                    assert!(
+                        code == Some(0) && down == host && notes.contains("its turn."),
+                        "{down}\n{notes}"
+                    );
+                });
+            }
+        });
+        assert!(program.try_wait().unwrap().is_none());
+        program.kill().and_then(|()| program.wait()).unwrap();
+        lab.run("app", "[ -s counts ] && awk '$0 != NR { print; exit 1 }' counts");
+
+        // The node that has had the turn never comes back.
+        lab.wait_healthy("a", 3);
+        lab.run("c", "redis-raft stop");
+        let (_, _, notes) = lab.outcome("b", "redis-raft stop --patience 2");
+        assert!(notes.contains("has waited for 2 s, although") && lab.pids("b").is_empty(), "{notes}");
+    });
+}
