@@ -20,7 +20,7 @@ fail() {
 
 "$tools/bin/shellcheck" --external-sources "$chart"/scripts/* scripts/lint/chart.sh
 "$tools/bin/shellcheck" --exclude SC1091 scripts/checks/{arm64,kubernetes,object-store,try-package}.sh \
-    scripts/{build/artefacts,lib/images,package}.sh packaging/debian/* tests/package/*.sh
+    scripts/{build/artefacts,lib/images,package}.sh packaging/debian/p* tests/package/*.sh
 
 # render OPTION ..: sets `output`.
 render() {
