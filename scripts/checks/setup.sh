@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # scripts/checks/setup.sh PACKAGE [valkey]: types the lines of the README and of the manual on fresh machines with systemd.
-# A program counts through a gateway while the leader is killed and all machines reboot. It also follows the way by hand.
+# A program counts through a gateway while the leader is killed, and all machines upgrade and reboot at once. It also
+# follows the way by hand. With FORMER_PACKAGE, the .deb of the last release, that release sets the cluster up.
 # PACKAGE is the .deb of scripts/package.sh. The machines have Debian 12 and Redis, or Debian 13 and Valkey. It needs root.
 set -Eeuo pipefail
 [ -f "${1:-}" ] || { echo "usage: $0 PACKAGE [valkey]" >&2 && exit 2; }
 package="$(realpath "$1")" product="${2:-redis}" script="$(realpath "$0")"
+[ -z "${FORMER_PACKAGE:-}" ] || FORMER_PACKAGE="$(realpath "$FORMER_PACKAGE")"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 . scripts/lib/images.sh
 . scripts/lib/machines.sh
@@ -18,7 +20,7 @@ if [ -z "${MACHINES:-}" ]; then
     machines="$(mktemp -d "$images/machines.XXXXXX")"
     trap 'remove_control_groups "${hosts[@]}"; rm -rf "$machines"' EXIT
     # The end of the namespaces ends every machine.
-    IMAGE="$IMAGE" MACHINES="$machines" timeout 1200 unshare --net --mount --pid --fork --kill-child --mount-proc \
+    IMAGE="$IMAGE" MACHINES="$machines" timeout 1800 unshare --net --mount --pid --fork --kill-child --mount-proc \
         "$script" "$package" "$product"
     exit
 fi
@@ -39,10 +41,17 @@ start() {
     for host in "$@"; do eventually has_booted "$host"; done
 }
 
-# start_fresh HOST ..
+# give PACKAGE HOST ..
+give() {
+    local host
+    for host in "${@:2}"; do cp "$1" "$machines/$host/$(realpath --relative-to / ~root)/redis-raft_trial.deb"; done
+}
+
+# start_fresh PACKAGE HOST ..
 start_fresh() {
     local host
-    for host in "$@"; do cp "$package" "$machines/$host/$(realpath --relative-to / ~root)/"; done
+    give "$@"
+    shift
     start "$@"
     [ "$product" = redis ] || for host in "$@"; do on "$host" "apt install $product-server" >/dev/null 2>&1; done
 }
@@ -57,6 +66,16 @@ type_at() {
     said="$(on "$1" "apt() { command apt \"\$@\" >apt.log 2>&1 || { cat apt.log >&2; false; }; }; $line" 2>&1 | tee >(cat >&2))"
     token="$(grep -oE 'raft-(node|gateway)-\S{99,}' <<<"$said" || echo "$token")"
     url="$(grep -E '^redis://' <<<"$said" || echo "$url")"
+}
+
+# at_once LINE HOST ..
+at_once() {
+    local host pid pids=()
+    for host in "${@:2}"; do
+        type_at "$host" "$1" &
+        pids+=($!)
+    done
+    for pid in "${pids[@]}"; do wait "$pid"; done
 }
 
 # block PAGE TEXT: prints the only block of commands on that page that contains the text.
@@ -92,9 +111,21 @@ goes_on_counting() {
     eventually has_counted $(($(counted) + 50))
 }
 
+# So far the program has seen no error, and each number once.
+has_seen_no_error() {
+    goes_on_counting
+    [ "$(on app 'systemctl show --value -p NRestarts count')" = 0 ]
+    awk '$0 != NR { print "line " NR " of the counts is " $0; exit 1 }' "$machines/app/var/lib/counts"
+}
+
+# runs_what_is_installed HOST UNIT
+runs_what_is_installed() {
+    on "$1" "maps=/proc/\$(systemctl show --value -p MainPID $2)/maps; grep -q libredisraft \$maps; ! grep '/usr/.*deleted' \$maps"
+}
+
 echo "== The README's lines"
 make_machines "$IMAGE" "${hosts[@]}"
-start_fresh "${hosts[@]}"
+start_fresh "${FORMER_PACKAGE:-$package}" "${hosts[@]}"
 tcpdump --relinquish-privileges root --interface switch --packet-buffered -w - >"$machines/capture" 2>"$machines/tcpdump.log" &
 capture=$!
 eventually grep listening "$machines/tcpdump.log"
@@ -102,6 +133,16 @@ follow README.md 'redis-raft init'
 [ "$(tail -1 <<<"$said")" = 1 ]
 eventually is_healthy a
 [ "$(on app "$product-cli DBSIZE")" = 0 ] # Debian's own server has got nothing
+if [ -n "${FORMER_PACKAGE:-}" ]; then
+    echo "== The upgrade from the last release"
+    give "$package" "${hosts[@]}"
+    at_once "$(block docs/upgrading.md 'redis-raft_*.deb')" "${hosts[@]}"
+    is_healthy a
+    at_once "$(block docs/upgrading.md 'redis-raft update')" a b c
+    for host in a b c; do runs_what_is_installed "$host" "$product-server"; done
+    eventually is_healthy a
+    type_at a 'redis-raft cli -e RAFT.ROTATE_SECRET; redis-raft token --gateway'
+fi
 type_at app 'redis-raft gateway TOKEN'
 type_at app "$(advised 'systemctl disable')"
 type_at a 'redis-raft init a b c'
@@ -128,23 +169,47 @@ on "$leader" "kill -9 \$(systemctl show --value -p MainPID $product-server)"
 goes_on_counting
 eventually is_healthy "$leader"
 for host in a b c; do type_at "$host" "$(block docs/certificates.md 'redis-raft renew' | cut -d '$' -f 2)"; done
-goes_on_counting
-# So far the program has seen no error, and each number once.
-[ "$(on app 'systemctl show --value -p NRestarts count')" = 0 ]
-awk '$0 != NR { print "line " NR " of the counts is " $0; exit 1 }' "$machines/app/var/lib/counts"
+has_seen_no_error
 
-for signal in RTMIN+4 KILL; do
-    echo "== All machines reboot after $signal"
-    halt "$signal" "${hosts[@]}"
-    start "${hosts[@]}"
-    goes_on_counting
+echo "== All nodes upgrade at once, and take the package's redis.conf"
+upgrade="rm /etc/redis/redis.conf; apt install --reinstall -o Dpkg::Options::=--force-confmiss $product-server $product-tools"
+for line in "$upgrade" 'apt install --reinstall ./redis-raft_*.deb'; do
+    at_once "$line" a b c
+    for host in a b c; do runs_what_is_installed "$host" "$product-server"; done
     eventually is_healthy a
+    has_seen_no_error
 done
+
+echo "== All nodes reboot at once"
+reboot_in_order a b c
+for host in a b c; do eventually has_booted "$host"; done
+eventually is_healthy a
+has_seen_no_error
+for host in a b c; do [ "$(on "$host" "journalctl -u $product-server | grep -c 'it is its turn'")" -ge 3 ]; done
+
+echo "== The gateway's machine upgrades and reboots, and the package stays under a running server"
+for line in "apt install --reinstall $product-tools" 'apt install --reinstall ./redis-raft_*.deb'; do
+    type_at app "$line"
+    runs_what_is_installed app "$product-server@gateway"
+done
+for host in a app; do
+    type_at "$host" 'if apt remove redis-raft; then false; fi; redis-raft --version'
+    grep -q 'would not start again' <<<"$said"
+done
+reboot_in_order app
+eventually has_booted app
+goes_on_counting
+
+echo "== All machines lose their power"
+halt KILL "${hosts[@]}"
+start "${hosts[@]}"
+goes_on_counting
+eventually is_healthy a
 
 echo "== A new machine takes the place of the first"
 halt KILL a
 install_machine "$IMAGE" a
-start_fresh a
+start_fresh "$package" a
 type_at b 'redis-raft token'
 type_at a 'apt install ./redis-raft_*.deb && redis-raft join TOKEN'
 eventually is_healthy a
@@ -164,11 +229,17 @@ secrets="$(sed -n 's/^raft.cluster-password //p' "$machines"/{b,app}/etc/"$produ
 if grep -aoF -e "$secrets" -e the-counted-key -e the-secret -e INCR -e AUTH "$machines/capture"; then false; fi
 captured="$(stat -c %s "$machines/capture")"
 
+echo "== A majority is lost"
+at_once 'redis-raft stop --now; rm -rf /var/lib/redis/*; systemctl start redis-server' a b
+eventually on c '{ redis-raft status || true; } | grep "redis-raft recover"'
+type_at c 'redis-raft recover'
+at_once "$(advised recover)" a b c
+eventually is_healthy a
+
 echo "== Start again, and go the way by hand, with TLS"
-follow docs/setup.md 'systemctl disable'
 on c 'redis-raft cli -e CONFIG REWRITE; redis-raft cli -e RAFT.BACKUP NOW; cp -r /var/lib/*-backups /srv/copy'
-lines="$(block docs/setup.md 'rm -rf' | sed 's/^ *c\$ //')"
-for host in a b c; do type_at "$host" "$lines"; done
+lines="$(block docs/setup.md 'redis-raft reset' | sed 's/^ *c\$ //')"
+at_once "$lines" "${hosts[@]}"
 type_at c 'systemctl start redis-server; redis-cli SET key value; if redis-raft init c; then false; fi'
 # shellcheck disable=SC2016 # the backticks are Markdown's
 type_at c "$(grep -F 'To discard the data' docs/setup.md | grep -oP '`\Kredis-cli[^`]*')"

@@ -83,6 +83,18 @@ halt() {
     for host in "${@:2}"; do wait "${supervisor_of[$host]}" || true; done
 }
 
+# reboot_in_order HOST ..: all shut down at once, and each boots again when it is off.
+reboot_in_order() {
+    local host left=" $* "
+    for host in "$@"; do kill -s RTMIN+4 "$(init_of "$host")"; done
+    while [ "$left" != " " ]; do
+        for host in $left; do
+            kill -0 "${supervisor_of[$host]}" 2>/dev/null || { boot "$host" && left="${left/ $host / }"; }
+        done
+        sleep 0.2
+    done
+}
+
 remove_control_groups() {
     local host group
     for host in "$@"; do

@@ -19,7 +19,7 @@ fn nodes_restart_one_by_one_and_a_node_stops_only_if_the_others_are_a_majority()
     let mut cluster = Cluster::start(3);
     assert!(cluster.client().repeat(&["SET", "key", "kept"]).is_ok());
     let before = [0, 1, 2].map(|node| cluster.server_at(node).pid());
-    follow(&block("restart.md", "systemctl restart"), &HOSTS, &mut cluster);
+    follow(&block("restart.md", "$host systemctl restart"), &HOSTS, &mut cluster);
     assert!((0..3).all(|node| cluster.server_at(node).pid() != before[node]));
 
     let stop = block("restart.md", "RAFT.HEALTH WITHOUT &&");
