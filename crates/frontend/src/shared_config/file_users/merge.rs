@@ -4,11 +4,12 @@
 //! | the cluster has | the edit |
 //! |---|---|
 //! | what the files had | is made |
+//! | all passwords of the files, with one that the edit has added | only removes the passwords that the files have lost |
 //! | changed that part before this node stopped | is made, as on a plain server |
 //! | changed it later, had and left what the edit gives, or revoked a password of it | only removes passwords, and never the last one |
 //! | deleted the user | is not made |
 //!
-//! The removal of a user from the files always counts. Each row but the first is a *conflict*, and is logged.
+//! The removal of a user from the files always counts. Each row but the first two is a *conflict*, and is logged.
 
 use super::Stage;
 use super::reading::{FileUser, Reading, Record, part_of};
@@ -126,8 +127,14 @@ impl Versions {
             let is_outdated =
                 of(&self.logged) != current || edited.iter().any(revives) || is_revoked(&whole(&edited));
             let both = format!("was changed both in this node's files and in the cluster ({what})");
-            let wanted = if is_outdated {
-                conflict(&format!("{both}, and the cluster's change is the later one and counts"));
+            // The files follow a change of the cluster. They need not know the passwords of other machines.
+            let follows = part == Part::Passwords
+                && edited.iter().all(|rule| current.contains(rule))
+                && edited.iter().any(|rule| !former.contains(rule));
+            let wanted = if is_outdated || follows {
+                if !follows {
+                    conflict(&format!("{both}, and the cluster's change is the later one and counts"));
+                }
                 let is_kept = |rule: &&Word| edited.contains(rule) || !former.contains(rule);
                 let kept: Vec<Word> = current.iter().filter(is_kept).cloned().collect();
                 if part != Part::Passwords || kept.is_empty() || kept == current {

@@ -105,6 +105,7 @@ fn edits_of_the_files_are_merged_with_the_changes_of_the_cluster() {
         ("rights", &["a resetpass #2"], "a #1 +set ~k", "", "a #2 +set ~k"),
         ("another user", &["a +set", "c on"], "b on #1", "", "b on #1, c on"),
         ("both have changed", &["a resetpass #2"], "a on #3 +get", "", "a on #3 +get"),
+        ("files that follow the cluster", &["a #2", "a #3"], "a on #3 +get", "", "a on #2 #3 +get"),
         ("a revoked password", &["a #2", "a !2 #3"], "a on #2 +get", "", "a on #3 +get"),
         ("the last password", &["a #2", "a !2"], "a on #2 +get", "", "a on #1 +get"),
         ("a later change", &[], "a on #2 +set", "a resetpass #3 +del", "a on #3 +get +del"),
