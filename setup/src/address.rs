@@ -129,6 +129,11 @@ pub fn listed(addresses: &[Address]) -> String {
     }
 }
 
+/// Whether both have the same addresses, in any order.
+pub fn are_same(first: &[Address], second: &[Address]) -> bool {
+    first.iter().all(|it| second.contains(it)) && second.iter().all(|it| first.contains(it))
+}
+
 /// `first`, and then what it lacks of `second`.
 pub fn union(first: &[Address], second: &[Address]) -> Vec<Address> {
     let mut all = first.to_vec();

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgAction, Args, Parser, Subcommand, value_parser};
 
 use crate::address::Address;
+use crate::commands::token::{DEFAULT_HOURS, ID_BYTES};
 
 pub const NAME: &str = "redis-raft";
 /// The pages of the manual, as the package installs them.
@@ -47,7 +48,7 @@ pub enum Command {
     Init(InitArguments),
     /// Make this machine a node of the token's cluster: one that init has named, a further one, or a replacement
     Join(JoinArguments),
-    /// On a node: print the token for `join`, or one for `gateway`
+    /// On a node: print a token for `join` or for `gateway`, list the tokens, or revoke one
     Token(TokenArguments),
     /// Give this machine a gateway to the token's cluster, and print the URL for its programs
     Gateway(GatewayArguments),
@@ -61,12 +62,31 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Give this node a new key and certificate, without a restart
-    Renew {
-        /// Show what would be written, and change nothing
+    /// On a node: add, narrow, rotate, remove or list the users of programs
+    User {
+        #[command(subcommand)]
+        command: UserCommand,
+        /// Show what would be done, and change nothing
+        #[arg(long, global = true)]
+        dry_run: bool,
+    },
+    /// On a node: take another node out of the cluster, and end its password, its tokens and the authority that it knows
+    Remove {
+        /// The node's name or IP address. The port is 6379 unless you write HOST:PORT
+        #[arg(value_parser = Address::parse)]
+        host: Address,
+        /// Show what would be done, and change nothing
         #[arg(long)]
         dry_run: bool,
     },
+    /// Give this node a new administrator's password, without a restart. Each node has its own
+    Password {
+        /// Show what would be done, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Give this node a new certificate, and this node or gateway the present members and authority, without a restart
+    Renew(RenewArguments),
     /// Bring this node's files up to date with this release and its address, and restart it if that is needed
     Update(UpdateArguments),
     /// Show the cluster, and what to do about each problem. The exit code is 1 unless the cluster is healthy
@@ -139,13 +159,88 @@ pub struct JoinArguments {
 }
 
 #[derive(Args)]
+#[command(disable_help_subcommand = true)]
 pub struct TokenArguments {
-    /// Print a token for `gateway`, which has no administrator's password. The first one creates the user
+    #[command(subcommand)]
+    pub command: Option<TokenCommand>,
+    /// Print a token for `gateway`, which makes nobody an administrator
     #[arg(long)]
     pub gateway: bool,
-    /// The user as which programs log in at that gateway
+    /// The user of the URL that `gateway` prints. It is created if it is missing
     #[arg(long, requires = "gateway", default_value = "app", value_parser = word)]
     pub user: String,
+    /// How long the token is valid
+    #[arg(long, default_value_t = DEFAULT_HOURS, value_parser = value_parser!(u64).range(1..=8760))]
+    pub hours: u64,
+    /// Show what would be done, and change nothing
+    #[arg(long, global = true)]
+    pub dry_run: bool,
+}
+
+#[derive(Subcommand)]
+pub enum TokenCommand {
+    /// Show the valid tokens, and those whose gateways still log in
+    List,
+    /// End a token. The token of a gateway takes the gateway's login and the password of its URL with it
+    Revoke {
+        /// As `token list` shows it
+        #[arg(value_parser = token_id)]
+        id: String,
+    },
+}
+
+#[derive(Subcommand)]
+pub enum UserCommand {
+    /// Create a user, and print its URL. A repetition prints a URL with a further password
+    Add {
+        #[arg(value_parser = word)]
+        name: String,
+        /// Allow only the keys and channels that begin so. May be repeated
+        #[arg(long = "prefix", value_name = "PREFIX", value_parser = prefix)]
+        prefixes: Vec<String>,
+        /// Allow FLUSHALL, FLUSHDB, SWAPDB, MIGRATE and FUNCTION FLUSH, which reach the data of all programs
+        #[arg(long, conflicts_with = "prefixes")]
+        allow_flush: bool,
+    },
+    /// Take the right to flush, swap and migrate from a user. Its URL stays
+    Narrow {
+        #[arg(value_parser = word)]
+        name: String,
+        /// From now on allow only the keys and channels that begin so. May be repeated
+        #[arg(long = "prefix", value_name = "PREFIX", value_parser = prefix)]
+        prefixes: Vec<String>,
+    },
+    /// Print a URL with a new password, end the former ones, and close the user's connections. Its rights stay
+    Rotate {
+        #[arg(value_parser = word)]
+        name: String,
+        /// Only add the new password, so that the program sees no error
+        #[arg(long)]
+        begin: bool,
+        /// Only end all passwords but the newest
+        #[arg(long, conflicts_with = "begin")]
+        finish: bool,
+    },
+    /// Delete a user, and close its connections. Its keys stay
+    Remove {
+        #[arg(value_parser = word)]
+        name: String,
+    },
+    /// Show the users, and their rights
+    List,
+}
+
+#[derive(Args)]
+pub struct RenewArguments {
+    /// On a node: change the cluster's certificate authority. The other machines follow by their timers
+    #[arg(long)]
+    pub authority: bool,
+    /// Keep a certificate that is younger than 30 days. The timer runs this
+    #[arg(long, conflicts_with = "authority")]
+    pub due: bool,
+    /// Show what would be done, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Args)]
@@ -238,5 +333,25 @@ fn word(text: &str) -> Result<String, String> {
     match is_plain && (1..=64).contains(&text.len()) {
         true => Ok(text.into()),
         false => Err("give one word of up to 64 letters, digits, dots, hyphens and underscores".into()),
+    }
+}
+
+/// The start of keys. People also write it with the `*` of a pattern.
+fn prefix(text: &str) -> Result<String, String> {
+    let start = text.strip_suffix('*').unwrap_or(text);
+    let is_refused = |letter: char| letter.is_whitespace() || letter.is_control() || "*'\"".contains(letter);
+    match start.is_empty() || start.starts_with(['~', '&']) || start.contains(is_refused) {
+        true => {
+            Err("give the first characters of the keys, such as billing:, without a blank, quote, ~ or *"
+                .into())
+        }
+        false => Ok(start.into()),
+    }
+}
+
+fn token_id(text: &str) -> Result<String, String> {
+    match redisraft_text::from_hex::<ID_BYTES>(text.to_ascii_lowercase().as_bytes()) {
+        Some(_) => Ok(text.to_ascii_lowercase()),
+        None => Err("give the eight digits that `redis-raft token list` shows".into()),
     }
 }

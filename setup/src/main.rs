@@ -1,7 +1,8 @@
 //! `redis-raft`: sets this machine up as a node or a gateway of a cluster with TLS and passwords.
 //!
-//! The program is a convenience over ordinary files, and keeps no other state. Each command first checks what would fail
-//! later, then writes files, then starts the server and waits for it. It keeps these invariants:
+//! The program is a convenience over ordinary files, and over the records of `ledger.rs` in the cluster. Each command
+//! first checks what would fail later, then writes files, then starts the server and waits for it. It keeps these
+//! invariants:
 //!
 //! * Only `reset` deletes data. No command replaces a file of another cluster.
 //! * Each file appears whole, with its owner and mode. The server's configuration is written last, so a machine that
@@ -15,7 +16,9 @@ mod cli;
 mod commands;
 mod connection;
 mod files;
+mod ledger;
 mod machine;
+mod sealing;
 mod token;
 
 use std::io::Write;
@@ -47,7 +50,10 @@ fn run(line: &CommandLine) -> Result<()> {
         Command::Token(arguments) => commands::token::run(&layout()?, arguments),
         Command::Gateway(arguments) => commands::gateway::run(&layout()?, arguments),
         Command::Cli { arguments, .. } => commands::client::run(&layout()?, arguments),
-        Command::Renew { dry_run } => commands::renew::run(&layout()?, *dry_run),
+        Command::User { command, dry_run } => commands::user::run(&layout()?, command, *dry_run),
+        Command::Remove { host, dry_run } => commands::remove::run(&layout()?, host, *dry_run),
+        Command::Password { dry_run } => commands::password::run(&layout()?, *dry_run),
+        Command::Renew(arguments) => commands::renew::run(&layout()?, arguments),
         Command::Update(arguments) => commands::update::run(&layout()?, arguments),
         Command::Status => commands::status::run(&layout()?),
         Command::Stop(arguments) => commands::stop::run(&layout()?, arguments),

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::files::gateway::Gateway;
+use crate::connection::Failure;
+use crate::files::gateway::{self, Gateway};
 use crate::files::node::{self, Node};
 use crate::machine::layout::Layout;
 use crate::machine::programs;
@@ -24,7 +25,16 @@ pub fn run(layout: &Layout, arguments: &[OsString]) -> Result<()> {
         command.args(["-c", "--tls", "--cacert"]).arg(node::authorities_file(layout));
         (node.address.on_this_machine(), node.cluster.administrator)
     } else if let Some(gateway) = Gateway::read(layout)? {
-        (gateway.address, gateway.program)
+        match (gateway.connect(), gateway::own_login(layout)) {
+            (Err(failure @ Failure::Refused(_)), Ok(own)) => {
+                let user = &gateway.program.user;
+                note(&format!(
+                    "To {user} the gateway {failure}\nGoing on as its own user, for RAFT.HEALTH and INFO."
+                ));
+                (gateway.address, own)
+            }
+            _ => (gateway.address, gateway.program),
+        }
     } else {
         return Err(
             "this machine has neither a node nor a gateway: run `redis-raft init`, `join` or `gateway` first"

@@ -7,7 +7,9 @@ use redisraft_resp::info_field;
 use redisraft_text::random_hex;
 
 use super::bring_up::{self, LocalData, Start};
-use super::{members, reset, restore};
+use super::invitation::{self, Invitation};
+use super::upkeep::{self, Upkeep};
+use super::{members, reset, restore, token};
 use crate::address::{self, Address};
 use crate::certificates::Authority;
 use crate::cli::{ADD_NODE_PAGE, InitArguments, PAGE};
@@ -18,7 +20,7 @@ use crate::machine::layout::Layout;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::machine::{advice, plain_server};
-use crate::token::NodeToken;
+use crate::token::{NodeToken, Token};
 use crate::{Result, files, note, say};
 
 /// How long the `init` of another machine may take to give way.
@@ -26,8 +28,11 @@ const GIVING_WAY: Duration = Duration::from_secs(20);
 
 pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let seeds = Address::parse_list(&arguments.hosts.join(" "))?;
+    let beside = arguments.beside.as_ref().map(|word| invitation::read(std::slice::from_ref(word)));
     let beside =
-        arguments.beside.as_ref().map(|word| NodeToken::read(std::slice::from_ref(word))).transpose()?;
+        beside.map(|it| it.and_then(|token| Invitation::open(&token, &token.seeds, arguments.start.dry_run)));
+    let invitation = beside.transpose()?;
+    let beside = invitation.as_ref().map(|it| it.cluster.clone());
     let programs = Programs::find(layout, arguments.start.module.as_deref())?;
     let present = Node::read(layout)?;
     let (is_set_up, founder_file) = (present.is_some(), node::founder_file(layout));
@@ -88,7 +93,8 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
             .map_err(|error| format!("{}: {error}", founder_file.display()))?;
     }
     bring_up::wait_until_ready(&node, &mut service, timeout)?;
-    print_next_steps(layout, &node, node.connect().map_err(|failure| node.failed(layout, &failure))?)
+    let token = enrol(layout, !is_founded, invitation)?;
+    print_next_steps(layout, &node, &token, node.connect().map_err(|failure| node.failed(layout, &failure))?)
 }
 
 fn is_part(part: &[Address], whole: &[Address]) -> bool {
@@ -246,7 +252,20 @@ fn found(layout: &Layout, node: &Node, service: &mut Service, timeout: u64, sour
     Ok(())
 }
 
-fn print_next_steps(layout: &Layout, node: &Node, mut connection: Connection) -> Result<()> {
+/// Writes the founder into the ledger, and returns a token for the other nodes.
+fn enrol(layout: &Layout, is_new: bool, beside: Option<Invitation>) -> Result<Token> {
+    let _lock = upkeep::lock(layout)?;
+    let mut upkeep = Upkeep::of_this_node(layout, false)?;
+    if is_new {
+        upkeep.admin.set(&upkeep::record_name(&upkeep.keys), &[upkeep::OWN_PASSWORD])?;
+    }
+    beside.map(|mut it| it.accept_beside(&mut upkeep)).transpose()?;
+    invitation::await_seeds(&mut upkeep)?;
+    invitation::settle(layout, &mut upkeep, None)?;
+    token::for_node(&mut upkeep, token::DEFAULT_HOURS)
+}
+
+fn print_next_steps(layout: &Layout, node: &Node, token: &Token, mut connection: Connection) -> Result<()> {
     let failed = |failure| node.failed(layout, &failure);
     if info_field(&connection.info(&["memory"]).map_err(failed)?, "maxmemory") == Some("0") {
         advice::propose_maxmemory(layout);
@@ -261,10 +280,9 @@ fn print_next_steps(layout: &Layout, node: &Node, mut connection: Connection) ->
         note("\nThe cluster takes writes once a second node has joined.");
     }
     let machines = if missing.is_empty() { "any further node".into() } else { address::listed(&missing) };
-    note(&format!(
-        "\nRun this on {machines}. Keep it secret: whoever has this token can do anything in the cluster.\n"
-    ));
-    say(&format!("redis-raft join {}", node.cluster.encode()))?;
+    let warning = token::warning(token, token::DEFAULT_HOURS, "do anything in the cluster");
+    note(&format!("\nRun this on {machines}, and keep the token secret.\n{warning}\n"));
+    say(&format!("redis-raft join {}", token.encode()))?;
     note(&format!(
         "\nThen `{} token --gateway` prints the token for your programs' machines.",
         layout.program()

@@ -1,39 +1,63 @@
 //! `redis-raft join`: a further node, or one in the place of a lost machine.
 
+use super::admin::Admin;
 use super::bring_up::{self, LocalData, Start};
+use super::invitation::{self, Invitation};
 use super::members;
+use super::upkeep::{self, Upkeep};
 use crate::address::{self, Address};
+use crate::certificates;
 use crate::cli::{JoinArguments, PAGE};
 use crate::connection::{Connection, Failure};
 use crate::files::node::{self, Node};
 use crate::files::plan::Plan;
+use crate::ledger::authority_id;
 use crate::machine::layout::Layout;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
-use crate::token::NodeToken;
+use crate::sealing::KeyPair;
+use crate::token::Token;
 use crate::{Result, note};
 
 pub fn run(layout: &Layout, arguments: &JoinArguments) -> Result<()> {
-    let token = NodeToken::read(&arguments.token.words)?;
+    let token = invitation::read(&arguments.token.words)?;
     let programs = Programs::find(layout, arguments.start.module.as_deref())?;
+    let lock = upkeep::lock(layout)?;
     let present = Node::read(layout)?;
-    let is_set_up = present.is_some();
-    let mut node = match present {
-        Some(node) => check_repeated(&node, &token, arguments).map(|()| node)?,
-        None => new_node(token.clone(), arguments)?,
+    let (is_set_up, is_dry_run) = (present.is_some(), arguments.start.dry_run);
+    let (mut node, mut invitation) = match present {
+        Some(node) => {
+            let invitation = check_repeated(&node, &token, arguments)?;
+            (node, invitation)
+        }
+        None => {
+            let address = own_address(&token.seeds, arguments)?;
+            let invitation = Invitation::open(&token, &others(&token.seeds, &address)?, is_dry_run)?;
+            let mut cluster = invitation.cluster.clone();
+            cluster.seeds = address::union(&cluster.seeds, std::slice::from_ref(&address));
+            (Node { cluster, address, is_witness: arguments.witness }, Some(invitation))
+        }
     };
     let start = Start::check(layout, &node, is_set_up, LocalData::RefuseInJoin)?;
+    // A removed node that still runs knows only its former password.
+    let mut running = is_set_up.then(|| node.connect().ok()).flatten();
+    if running.as_mut().is_some_and(is_removed) {
+        bring_up::check_role(layout, &node, arguments.witness)?;
+    }
 
     let mut plan = Plan::new(layout);
     node::plan_directories(&mut plan, layout);
-    if is_set_up {
-        let seeds = address::union(&node.cluster.seeds, &token.seeds);
-        let password = valid_password(&node, &token, &seeds);
-        node.plan_update(&mut plan, layout, seeds, &password)?;
-        node::plan_include(&mut plan, layout)?;
-    } else {
-        check_cluster(&mut node, &programs)?;
-        bring_up::plan_new_node(&mut plan, layout, &node, &programs.module)?;
+    let keys = KeyPair::generate()?;
+    if let Some(invitation) = &mut invitation {
+        check_cluster(&mut invitation.admin, &node, &programs)?;
+        upkeep::plan_keys(&mut plan, layout, &keys);
+    }
+    match &invitation {
+        Some(_) if !is_set_up => bring_up::plan_new_node(&mut plan, layout, &node, &programs.module)?,
+        _ => plan_repeated(&mut plan, layout, &mut node, &token, invitation.as_ref())?,
+    }
+    if let Some(invitation) = &mut invitation {
+        invitation.accept(&node, &keys)?;
     }
     // An `init` that was interrupted here must not found a cluster with the token's keys.
     let founder_file = node::founder_file(layout);
@@ -45,26 +69,64 @@ pub fn run(layout: &Layout, arguments: &JoinArguments) -> Result<()> {
     if !start.carry_out(layout, &plan, &mut service, &arguments.start)? {
         return Ok(());
     }
-    let timeout = arguments.start.timeout;
+    drop(lock);
+    let (timeout, failed) = (arguments.start.timeout, |failure| node.failed(layout, &failure));
+    if let Some(mut connection) = running.filter(|_| invitation.is_some()) {
+        let (seeds, password) = (address::joined(&node.cluster.seeds), &node.cluster.administrator.password);
+        let words = ["CONFIG", "SET", "raft.seeds", &seeds, "raft.cluster-password", password];
+        // A node that was restarted meanwhile has read its files.
+        if connection.call(&words).is_ok() {
+            upkeep::reload(layout, &mut connection).map_err(failed)?;
+            if is_removed(&mut connection) {
+                rejoin(&node, connection).map_err(failed)?;
+                service.wait_until(timeout, || node.connect().map_err(failed))?;
+            }
+        }
+    }
     let mut connection = bring_up::wait_for_server(layout, &node, &mut service, timeout)?;
-    if matches!(connection.call(&["RAFT.HEALTH"]), Err(Failure::Refused(reason)) if reason.contains("removed"))
-    {
+    if is_removed(&mut connection) {
         bring_up::check_role(layout, &node, arguments.witness)?;
-        rejoin(&node, connection).map_err(|failure| node.failed(layout, &failure))?;
+        rejoin(&node, connection).map_err(failed)?;
     }
     bring_up::wait_until_ready(&node, &mut service, timeout)?;
+    let _lock = upkeep::lock(layout)?;
+    invitation::settle(layout, &mut Upkeep::of_this_node(layout, false)?, token.id())?;
     note(&format!("\n`{} status` shows the cluster.", layout.program()));
     Ok(())
 }
 
-/// The token's password if the cluster takes it, and otherwise the node's.
-fn valid_password(node: &Node, token: &NodeToken, seeds: &[Address]) -> String {
-    let (own, trusted) = (&node.cluster.administrator, &node.cluster.authority.trusted);
-    let is_new = token.administrator != *own && token.administrator.user == own.user;
-    match is_new && members::ask_seeds(seeds, trusted, &token.administrator, |_, _| Ok(())).is_ok() {
-        true => token.administrator.password.clone(),
-        false => own.password.clone(),
+fn is_removed(connection: &mut Connection) -> bool {
+    matches!(connection.call(&["RAFT.HEALTH"]), Err(Failure::Refused(reason)) if reason.contains("removed"))
+}
+
+fn others(seeds: &[Address], own: &Address) -> Result<Vec<Address>> {
+    let others = Vec::from_iter(seeds.iter().filter(|seed| *seed != own).cloned());
+    match others.is_empty() {
+        true => Err("the token names no other node than this one: have a node print a new token".into()),
+        false => Ok(others),
     }
+}
+
+/// With an invitation the node gets a new password, and the present authority.
+fn plan_repeated(
+    plan: &mut Plan,
+    layout: &Layout,
+    node: &mut Node,
+    token: &Token,
+    invitation: Option<&Invitation>,
+) -> Result<()> {
+    let cluster = invitation.map_or(&node.cluster, |it| &it.cluster).clone();
+    let is_known = |seed: &Address| *seed != node.address && cluster.seeds.contains(seed);
+    // The token's seeds matter only to a node that knows none of them. All others learn the members when they serve.
+    let seeds = if token.seeds.iter().any(is_known) { &cluster.seeds } else { &token.seeds };
+    let seeds = address::union(seeds, std::slice::from_ref(&node.address));
+    if invitation.is_some() {
+        let mut authority = cluster.authority;
+        authority.trusted = certificates::union(&node.cluster.authority.trusted, &authority.trusted);
+        upkeep::plan_authority(plan, layout, node, authority, true)?;
+    }
+    node.plan_update(plan, layout, seeds, &cluster.administrator.password)?;
+    node::plan_include(plan, layout)
 }
 
 /// A removed node does not use its seeds by itself.
@@ -77,14 +139,13 @@ fn rejoin(node: &Node, connection: Connection) -> std::result::Result<(), Failur
     connection.call_without_timeout(&words).map(drop)
 }
 
-fn new_node(mut cluster: NodeToken, arguments: &JoinArguments) -> Result<Node> {
+fn own_address(seeds: &[Address], arguments: &JoinArguments) -> Result<Address> {
     let cure = "To add this machine as a further node, give its name or address with --address";
-    let mut address =
-        bring_up::own_address(&cluster.seeds, arguments.address.as_ref(), arguments.behind_nat, cure)?;
+    let mut address = bring_up::own_address(seeds, arguments.address.as_ref(), arguments.behind_nat, cure)?;
     // Under a second name, a machine that has lost its disk would not take the place of its former self.
     let own = address.resolve()?;
     let is_same = |seed: &&Address| seed.resolve().is_ok_and(|found| found.iter().any(|it| own.contains(it)));
-    if let Some(seed) = cluster.seeds.iter().find(is_same).filter(|_| !cluster.seeds.contains(&address)) {
+    if let Some(seed) = seeds.iter().find(is_same).filter(|_| !seeds.contains(&address)) {
         note(&format!(
             "The cluster knows {} as {}, so the node takes that address.",
             address.short(),
@@ -93,49 +154,52 @@ fn new_node(mut cluster: NodeToken, arguments: &JoinArguments) -> Result<Node> {
         address = seed.clone();
     }
     address.for_peers()?;
-    bring_up::check_reachable_name(&address, &cluster.seeds)?;
-    cluster.seeds = address::union(&cluster.seeds, std::slice::from_ref(&address));
-    Ok(Node { cluster, address, is_witness: arguments.witness })
+    bring_up::check_reachable_name(&address, seeds)?;
+    Ok(address)
 }
 
-/// Checks that a member takes the token, that all members can be reached, and the clock. Adds the members to the seeds.
-fn check_cluster(node: &mut Node, programs: &Programs) -> Result<()> {
-    let cluster = &mut node.cluster;
-    let others: Vec<_> = cluster.seeds.iter().filter(|seed| **seed != node.address).cloned().collect();
-    if others.is_empty() {
-        return Err("the token names no other node than this one: have a node print a new token".into());
-    }
-    let (asked, members, clock) = members::ask_seeds(
-        &others,
-        &cluster.authority.trusted,
-        &cluster.administrator,
-        |seed, mut connection| {
-            Ok((seed.clone(), members::list(&mut connection)?, members::clock_difference(&mut connection)?))
-        },
-    )?;
-    members::check_clock(&asked, clock)?;
+/// Checks the clock, the server's release, and that all members can be reached.
+fn check_cluster(admin: &mut Admin, node: &Node, programs: &Programs) -> Result<()> {
+    let (members, clock) = admin.ask(|it| Ok((members::list(it)?, members::clock_difference(it)?)))?;
+    members::check_clock(&admin.address, clock)?;
     let others: Vec<_> = members.into_iter().filter(|member| member.address != node.address).collect();
     if !node.is_witness {
         bring_up::check_server(programs, &others)?;
     }
-    members::check_ports(&others, &cluster.authority.trusted)?;
-    let addresses: Vec<_> = others.into_iter().map(|member| member.address).collect();
-    cluster.seeds = address::union(&cluster.seeds, &addresses);
-    Ok(())
+    members::check_ports(&others, &node.cluster.authority.trusted)
 }
 
-/// Fails unless the command asks for the node that this machine is.
-fn check_repeated(node: &Node, token: &NodeToken, arguments: &JoinArguments) -> Result<()> {
-    let has_common_authority =
-        token.authority.trusted.iter().any(|it| node.cluster.authority.trusted.contains(it));
-    let difference = if token.name != node.cluster.name || !has_common_authority {
+/// Fails unless the command asks for the node that this machine is. Uses the token only if the cluster refuses the
+/// node's password or its authority, so the command can be repeated after the token has expired.
+fn check_repeated(node: &Node, token: &Token, arguments: &JoinArguments) -> Result<Option<Invitation>> {
+    let cluster = &node.cluster;
+    let seeds = others(&address::union(&token.seeds, &cluster.seeds), &node.address).unwrap_or_default();
+    // The links of a later authority lead to this node's.
+    let answers = |seed: &Address| Connection::encrypted(seed, &cluster.authority.trusted).is_ok();
+    let is_related = || {
+        token.trusted.iter().any(|it| cluster.authority.trusted.contains(it))
+            || token.seeds.iter().any(answers)
+    };
+    let difference = if token.name != cluster.name || !is_related() {
         format!("the token is of another cluster, {}", token.name)
     } else if arguments.address.as_ref().is_some_and(|address| *address != node.address) {
         "this command names another address".into()
     } else if arguments.witness && !node.is_witness {
         "it is no witness".into()
     } else {
-        return Ok(());
+        let view = Admin::at_seeds(&seeds, &cluster.authority.trusted, &cluster.administrator, true);
+        let own = authority_id(&cluster.authority)?;
+        let is_welcome = view.and_then(|mut it| it.view()).is_ok_and(|view| !view.ledger.is_former(&own));
+        let is_member = |seed: &Address| {
+            let connection =
+                Connection::encrypted(seed, &token.trusted).and_then(|it| it.log_in(&token.login));
+            connection.and_then(|mut it| members::list(&mut it)).is_ok()
+        };
+        // While no other member runs, nobody can tell whether the node is welcome.
+        let is_out = || node.connect().is_ok_and(|mut it| is_removed(&mut it)) || seeds.iter().any(is_member);
+        let opened =
+            (!is_welcome && is_out()).then(|| Invitation::open(token, &seeds, arguments.start.dry_run));
+        return opened.transpose();
     };
     Err(format!(
         "this machine is the node {} of the cluster {}, and {difference}. See \"Start again\" in {PAGE}",

@@ -14,6 +14,7 @@ use crate::connection::{Connection, Failure, Login, reach};
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(2);
 
 pub struct Member {
+    pub id: u64,
     pub address: Address,
     peer_address: Address,
     is_down: bool,
@@ -40,7 +41,7 @@ pub fn ask_seeds<T>(
         }
     }
     let cure = match is_outdated {
-        true => "The token is outdated, or of another cluster: have a node print a new one.",
+        true => "The token has expired, is revoked, or is of another cluster: have a node print a new one.",
         false => {
             "Make sure that a node runs, that the names resolve here, and that no firewall closes those ports."
         }
@@ -50,14 +51,24 @@ pub fn ask_seeds<T>(
 
 /// The members, as the node of `connection` knows them. Fails if that node is in no cluster.
 pub fn list(connection: &mut Connection) -> std::result::Result<Vec<Member>, Failure> {
-    let status = connection.call(&["RAFT.STATUS", "MAP"])?;
+    in_status(&connection.call(&["RAFT.STATUS", "MAP"])?)
+}
+
+/// The members in the reply to `RAFT.STATUS MAP`.
+pub fn in_status(status: &Reply) -> std::result::Result<Vec<Member>, Failure> {
     let member = |map: &Reply| {
         let text = |name| map.field(name)?.text();
         let address = |name| Address::parse(&text(name)?).ok();
         let is_down = text("state").is_some_and(|state| state == "down");
         let is_witness = text("role").is_some_and(|role| role == "witness");
         let server = text("server").and_then(|server| server.parse().ok()).filter(|_| !is_witness);
-        Some(Member { address: address("addr")?, peer_address: address("peer_addr")?, is_down, server })
+        Some(Member {
+            id: map.field("id")?.number()?,
+            address: address("addr")?,
+            peer_address: address("peer_addr")?,
+            is_down,
+            server,
+        })
     };
     let members: Vec<_> =
         status.field("members").iter().flat_map(|it| it.elements()).filter_map(member).collect();

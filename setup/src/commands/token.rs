@@ -1,117 +1,159 @@
-//! `redis-raft token`: makes a token from this node's files, and creates the users of a gateway's token.
+//! `redis-raft token`: makes, lists and revokes tokens.
 
-use hmac::{Hmac, KeyInit, Mac};
-use redisraft_resp::{Reply, info_field};
 use redisraft_text::random_hex;
-use sha2::Sha256;
 
-use super::members;
-use crate::address;
-use crate::cli::{TOKENS_PAGE, TokenArguments};
-use crate::connection::{Connection, Failure, Login};
+use super::admin::{Admin, View};
+use super::upkeep::{self, Upkeep};
+use super::{invitation, password, user};
+use crate::certificates::fingerprint;
+use crate::cli::{TokenArguments, TokenCommand};
+use crate::connection::Login;
 use crate::files::node::Node;
+use crate::ledger::{self, GATEWAY, TOKEN, binary_field, field, password_rule};
 use crate::machine::layout::Layout;
-use crate::token::GatewayToken;
+use crate::sealing::{self, KeyPair};
+use crate::token::{Kind, Secret, Token};
 use crate::{Result, note, say};
 
-const GATEWAY_RIGHTS: [&str; 2] = ["-@all", "+raft.tap"];
-/// All keys and all commands but an administrator's. Job queues list their workers by `CLIENT LIST`.
-const PROGRAM_RIGHTS: [&str; 5] = ["~*", "&*", "+@all", "-@admin", "+client|list"];
-const SALT_BYTES: usize = 4;
+pub const DEFAULT_HOURS: u64 = 24;
+pub const ID_BYTES: usize = 4;
+const GATEWAY_RIGHTS: [&str; 3] = ["on", "-@all", "+raft.tap"];
+/// A new node adds its own password with these.
+const NODE_RIGHTS: [&str; 7] = ["on", "-@all", "+acl|setuser", "+acl|list", "+raft.status", "+info", "+time"];
 
 pub fn run(layout: &Layout, arguments: &TokenArguments) -> Result<()> {
-    let mut node = Node::require(layout)?;
-    let asked = node.connect().and_then(|mut connection| Ok((members::list(&mut connection)?, connection)));
-    let (members, mut connection) = asked.map_err(|failure| node.failed(layout, &failure))?;
-    let members: Vec<_> = members.into_iter().map(|member| member.address).collect();
-    node.cluster.seeds = address::union(&members, &node.cluster.seeds);
-    if !arguments.gateway {
-        note("Give this token to `redis-raft join`. Whoever has it can do anything in the cluster.\n");
-        return say(&node.cluster.encode());
-    }
-    let token = gateway_token(layout, &node, &mut connection, &arguments.user)?;
-    note("Give this token to `redis-raft gateway`. Whoever has it can read and write all data.\n");
-    say(&token.encode())
-}
-
-/// Creates the users that are missing. Every node makes the same token from them, so no password is stored.
-///
-/// The gateway's user is `USER-gateway-SALT`, and both passwords are derived from that name. So once the users are
-/// deleted, no later token has their passwords.
-fn gateway_token(
-    layout: &Layout,
-    node: &Node,
-    connection: &mut Connection,
-    user: &str,
-) -> Result<GatewayToken> {
-    let failed = |failure| node.failed(layout, &failure);
-    if info_field(&connection.info(&["raft"]).map_err(failed)?, "raft_config_shared") != Some("yes") {
-        return Err(
-            "the cluster does not share its users, which a gateway's token needs: see docs/users.md#turn-sharing-on".into()
-        );
-    }
-    let users = connection.call(&["ACL", "USERS"]).map_err(failed)?;
-    let users: Vec<_> = users.elements().iter().filter_map(Reply::text).collect();
-    let prefix = format!("{user}-gateway-");
-    let is_salt = |text: &str| redisraft_text::from_hex::<SALT_BYTES>(text.as_bytes()).is_some();
-    let gateway_user = match users.iter().find(|name| name.strip_prefix(&prefix).is_some_and(is_salt)) {
-        Some(name) => name.clone(),
-        // It may be an administrator, and its password is not this program's to give away.
-        None if users.iter().any(|name| name == user) => {
-            return Err(format!(
-                "the user {user} exists, and belongs to no token: choose another name with --user"
-            ));
+    let _lock = upkeep::lock(layout)?;
+    let node = Node::require(layout)?;
+    let mut admin = Admin::of_node(layout, &node, arguments.dry_run)?;
+    let view = admin.view()?;
+    match &arguments.command {
+        Some(TokenCommand::List) => return list(&view),
+        Some(TokenCommand::Revoke { id }) => return revoke(&mut admin, &view, id),
+        None if arguments.gateway => {
+            user::program(&mut admin, &view.ledger, &arguments.user)?.map(user::check_usable).transpose()?;
         }
-        None => prefix + &random_hex(SALT_BYTES)?,
+        None => {}
+    }
+    upkeep::sweep(&mut admin, &view, &node.cluster.name)?;
+    let mut upkeep = Upkeep::begin(layout, node, admin)?;
+    let (token, command, power) = match arguments.gateway {
+        true => (for_gateway(&mut upkeep, arguments)?, "gateway", format!("log in as {}", arguments.user)),
+        false => (for_node(&mut upkeep, arguments.hours)?, "join", "do anything in the cluster".into()),
     };
-    let authority = &node.cluster.authority;
-    let login =
-        |name: &str| Login { user: name.into(), password: derive(&authority.key, &gateway_user, name) };
-    let (gateway, program) = (login(&gateway_user), login(user));
-    // The gateway's user comes first, because it marks the other as this program's.
-    for (login, rights) in [(&gateway, &GATEWAY_RIGHTS[..]), (&program, &PROGRAM_RIGHTS[..])] {
-        if users.contains(&login.user) {
-            check_login(node, login, &gateway_user, user)?;
-        } else {
-            let password = format!(">{}", login.password);
-            connection
-                .call(&[&["ACL", "SETUSER", &login.user, "on", &password], rights].concat())
-                .map_err(failed)?;
-            note(&format!("Created the user {} with the rights {}", login.user, rights.join(" ")));
-        }
-    }
-    let (name, seeds) = (node.cluster.name.clone(), node.cluster.seeds.clone());
-    Ok(GatewayToken { name, seeds, trusted: authority.trusted.clone(), gateway, program })
-}
-
-fn check_login(node: &Node, login: &Login, gateway_user: &str, user: &str) -> Result<()> {
-    let connection = Connection::encrypted(&node.address, &node.cluster.authority.trusted);
-    connection.and_then(|connection| connection.log_in(login)).map(drop).map_err(|failure: Failure| {
-        match failure.is_wrong_login() {
-            true => format!(
-                "the user {} is off, or has another password than the token would have. Choose another name with \
-                 --user, or delete {gateway_user} and {user}: see {TOKENS_PAGE}",
-                login.user
-            ),
-            false => format!("the node {} {failure}", node.address),
-        }
+    upkeep.admin.conclude(|| {
+        note(&format!(
+            "Give this token to `redis-raft {command}`. {}\n",
+            warning(&token, arguments.hours, &power)
+        ));
+        say(&token.encode())
     })
 }
 
-/// 128 bits of an HMAC with the authority's key, which tell nothing of that key or of another user's password.
-fn derive(key: &[u8], gateway_user: &str, user: &str) -> String {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    mac.update(format!("redis-raft password\n{gateway_user}\n{user}").as_bytes());
-    redisraft_text::hex(&mac.finalize().into_bytes()[..16])
+/// Says what `token` allows, and how it ends.
+pub fn warning(token: &Token, hours: u64, power: &str) -> String {
+    let id = token.id().unwrap_or_default();
+    format!("Whoever has it can {power}, for {hours} h or until `redis-raft token revoke {id}`.")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// A token that has no record yet.
+struct Draft {
+    token: Token,
+    id: String,
+    public: Vec<u8>,
+    rules: Vec<String>,
+}
 
-    /// Nodes of any two releases must print the same token. The value is from `openssl dgst -sha256 -hmac key`.
-    #[test]
-    fn a_password_is_derived_as_in_every_release() {
-        assert_eq!(derive(b"key", "app-gateway-00000000", "app"), "47c99c913a463a102edf90ec9ee19927");
+fn draft(upkeep: &Upkeep, view: &View, kind: Kind, hours: u64) -> Result<Draft> {
+    let (cluster, keys, id) = (&upkeep.node.cluster, KeyPair::generate()?, random_hex(ID_BYTES)?);
+    let login = Login { user: ledger::name(TOKEN, &id), password: password::generate()? };
+    let rules = vec![
+        password_rule(&login.password),
+        field("until", view.now + hours * 3600),
+        field("maker", fingerprint(&upkeep.keys.public)),
+    ];
+    let (name, trusted) = (cluster.name.clone(), cluster.authority.trusted.clone());
+    let seeds = view.ledger.seeds(&name, &view.members);
+    let token = Token { name, seeds, trusted, login, kind, secret: Secret::Key(keys.private) };
+    Ok(Draft { token, id, public: keys.public, rules })
+}
+
+pub fn for_node(upkeep: &mut Upkeep, hours: u64) -> Result<Token> {
+    let (view, cluster) = (upkeep.admin.view()?, &upkeep.node.cluster);
+    let kind = Kind::Node { has_cluster_clients: cluster.has_cluster_clients };
+    let Draft { token, public, mut rules, .. } = draft(upkeep, &view, kind, hours)?;
+    rules.extend(NODE_RIGHTS.map(String::from));
+    rules.extend([binary_field("public", &public), ledger::sealed_key(&cluster.authority, &public)?]);
+    let is_dry_run = upkeep.admin.is_dry_run;
+    if let Some(mut other) = invitation::beside(&view, &token.trusted, &cluster.administrator, is_dry_run)? {
+        other.set(&token.login.user, &rules)?;
     }
+    upkeep.admin.set(&token.login.user, &rules).map(|()| token)
+}
+
+/// Each token gives a new login for gateways, and a further password of the program's user.
+fn for_gateway(upkeep: &mut Upkeep, arguments: &TokenArguments) -> Result<Token> {
+    let (view, program) = (upkeep.admin.view()?, &arguments.user);
+    let Draft { token, id, public, mut rules } =
+        draft(upkeep, &view, Kind::Gateway { program: program.clone() }, arguments.hours)?;
+    let (of_gateway, of_program) = (password::generate()?, password::generate()?);
+    let mut own = vec![
+        password_rule(&of_gateway),
+        field("program", program),
+        field("password", password_rule(&of_program)),
+    ];
+    own.extend(GATEWAY_RIGHTS.map(String::from));
+    rules.extend(GATEWAY_RIGHTS.map(String::from));
+    rules.push(binary_field(
+        "logins",
+        &sealing::seal(format!("{of_gateway} {of_program}").as_bytes(), &public)?,
+    ));
+    // The gateway's record comes first, so that every password of a token can be revoked.
+    upkeep.admin.set(&ledger::name(GATEWAY, &id), &own)?;
+    user::add_password(&mut upkeep.admin, &view.ledger, program, &[], false, of_program)?;
+    upkeep.admin.set(&token.login.user, &rules).map(|()| token)
+}
+
+fn list(view: &View) -> Result<()> {
+    let ledger = &view.ledger;
+    let left = |id: &str| {
+        let token = ledger.user(&ledger::name(TOKEN, id)).filter(|token| !view.has_expired(*token))?;
+        let minutes = (token.number("until")? - view.now).div_ceil(60);
+        Some(format!("valid for {} h {} min", minutes / 60, minutes % 60))
+    };
+    say("ID        STATE                    FOR")?;
+    for token in ledger.records(TOKEN).filter(|token| token.value("public").is_some()) {
+        if let Some(left) = left(token.id()) {
+            say(&format!("{}  {left:23}  nodes", token.id()))?;
+        }
+    }
+    for gateway in ledger.records(GATEWAY) {
+        let state = left(gateway.id()).unwrap_or("expired, logins valid".into());
+        let program = gateway.value("program").unwrap_or_default();
+        say(&format!("{}  {state:23}  gateways, and the user {program}", gateway.id()))?;
+    }
+    Ok(())
+}
+
+/// Ends the token. A gateway's token takes the logins that it has given with it.
+fn revoke(admin: &mut Admin, view: &View, id: &str) -> Result<()> {
+    let [token, gateway] = [TOKEN, GATEWAY].map(|kind| view.ledger.user(&ledger::name(kind, id)));
+    token.map(|token| admin.delete(token.name)).transpose()?;
+    if let Some(gateway) = gateway {
+        let program = gateway.value("program").and_then(|name| view.ledger.user(name));
+        if let Some((program, password)) =
+            program.zip(gateway.value("password")).filter(|(it, rule)| it.has(rule))
+        {
+            admin.end_passwords(program.name, &[password])?;
+            admin.disconnect(program.name)?;
+        }
+        admin.delete(gateway.name)?;
+    }
+    admin.conclude(|| {
+        note(&match (token, gateway) {
+            (_, Some(_)) => format!("The token {id} is revoked. Its gateways and its URL log in no more."),
+            (Some(_), None) => format!("The token {id} is revoked. The nodes that have joined with it stay."),
+            (None, None) => format!("No token {id} is valid. `redis-raft token list` shows all that are."),
+        });
+        Ok(())
+    })
 }

@@ -1,8 +1,10 @@
 //! `redis-raft update`: derives again what `init` or `join` has derived from the release and from the node's address.
 
 use super::bring_up::{self, LocalData, Start};
+use super::upkeep::{self, Upkeep};
+use super::{invitation, renew};
 use crate::Result;
-use crate::cli::UpdateArguments;
+use crate::cli::{RenewArguments, UpdateArguments};
 use crate::files::node::{self, Node};
 use crate::files::plan::Plan;
 use crate::machine::layout::Layout;
@@ -11,6 +13,12 @@ use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 
 pub fn run(layout: &Layout, arguments: &UpdateArguments) -> Result<()> {
+    if layout.gateway_config.exists() && !layout.node_config.exists() {
+        return renew::run(
+            layout,
+            &RenewArguments { authority: false, due: false, dry_run: arguments.start.dry_run },
+        );
+    }
     let mut node = Node::require(layout)?;
     if node::founder_file(layout).exists() {
         return Err("the cluster is not founded yet: repeat `redis-raft init`".into());
@@ -39,6 +47,8 @@ pub fn run(layout: &Layout, arguments: &UpdateArguments) -> Result<()> {
     if start.carry_out(layout, &plan, &mut service, &arguments.start)? {
         bring_up::wait_for_server(layout, &node, &mut service, arguments.start.timeout)?;
         bring_up::wait_until_ready(&node, &mut service, arguments.start.timeout)?;
+        let _lock = upkeep::lock(layout)?;
+        invitation::settle(layout, &mut Upkeep::of_this_node(layout, false)?, None)?;
     }
     Ok(())
 }

@@ -7,13 +7,15 @@ use super::plan::{Access, Plan};
 use super::read;
 use crate::Result;
 use crate::address::{self, Address};
-use crate::certificates::{self, Identity};
+use crate::certificates::{self, Certificates, Identity};
 use crate::connection::{Connection, Failure, Login};
+use crate::ledger;
 use crate::machine::layout::Layout;
-use crate::token::GatewayToken;
 
 /// Not 6379, so that a program cannot reach Debian's plain Redis while the gateway is down.
 pub const DEFAULT_PORT: u16 = 6390;
+/// Only the gateway knows this user, so it can log in while no node answers. It can use no data.
+pub const OWN_USER: &str = "redis-raft";
 const HOST: &str = "127.0.0.1";
 
 /// A gateway as its programs see it.
@@ -27,6 +29,8 @@ pub struct Configured {
     pub cluster_name: String,
     pub address: Address,
     pub login: Login,
+    pub seeds: Vec<Address>,
+    pub trusted: Certificates,
 }
 
 pub fn url_file(layout: &Layout) -> PathBuf {
@@ -39,6 +43,18 @@ pub fn authorities_file(layout: &Layout) -> PathBuf {
 
 fn identity_file(layout: &Layout) -> PathBuf {
     layout.keys.join("gateway.pem")
+}
+
+fn password_file(layout: &Layout) -> PathBuf {
+    layout.keys.join("gateway.password")
+}
+
+pub fn own_login(layout: &Layout) -> Result<Login> {
+    Ok(Login { user: OWN_USER.into(), password: read(&password_file(layout))?.trim().into() })
+}
+
+fn certificates_in(text: &str, path: &Path) -> Result<Certificates> {
+    certificates::from_pem(text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 impl Configured {
@@ -56,7 +72,67 @@ impl Configured {
             cluster_name: needed("raft.cluster-name")?,
             address: Address::parse(&format!("{HOST}:{}", needed("port")?))?,
             login: Login { user: needed("raft.cluster-user")?, password: needed("raft.cluster-password")? },
+            seeds: Address::parse_list(&config.values("raft.seeds").join(","))?,
+            // `redis-raft gateway` writes a missing file again.
+            trusted: match authorities_file(layout) {
+                file if file.exists() => certificates_in(&read(&file)?, &file)?,
+                _ => Vec::new(),
+            },
         }))
+    }
+
+    /// Logs in as the gateway's own user.
+    pub fn administer(&self, layout: &Layout) -> std::result::Result<Connection, Failure> {
+        Connection::plain(&self.address)?.log_in(&own_login(layout).map_err(Failure::Unreachable)?)
+    }
+
+    /// Gives the running gateway what [`Configured::plan`] has written. Its clients notice nothing.
+    pub fn apply(&self, layout: &Layout, own: &mut Connection) -> std::result::Result<(), Failure> {
+        let (Login { user, password }, seeds) = (&self.login, address::joined(&self.seeds));
+        own.call(&["CONFIG", "SET", "tls-ca-cert-file", &authorities_file(layout).to_string_lossy()])?;
+        let settings = ["raft.seeds", &seeds, "raft.cluster-user", user, "raft.cluster-password", password];
+        own.call(&[&["CONFIG", "SET"][..], &settings].concat()).map(drop)
+    }
+
+    /// Adds what is missing, and what differs. Other edits of the configuration stay. A new gateway needs `module`.
+    pub fn plan(&self, plan: &mut Plan, layout: &Layout, module: Option<&Path>) -> Result<()> {
+        let own_file = identity_file(layout);
+        let own = if own_file.exists() { read(&own_file)? } else { Identity::self_signed()?.pem };
+        // The module warns of a certificate that its own authorities do not accept.
+        let trusted = certificates::union(&self.trusted, &certificates_in(&own, &own_file)?);
+        plan.file(
+            &own_file,
+            Access::Server,
+            own,
+            "(a certificate that is signed by its own key, and that key)",
+        );
+        let shown = "(the authority's certificate, and the gateway's)";
+        plan.file(&authorities_file(layout), Access::Everybody, certificates::to_pem(&trusted), shown);
+        let password = match password_file(layout).exists() {
+            true => own_login(layout)?.password,
+            false => redisraft_text::random_hex(16)?,
+        };
+        let shown = "(the password with which `redis-raft` administers the gateway)";
+        plan.file(&password_file(layout), Access::Administrator, format!("{password}\n"), shown);
+
+        let path = &layout.gateway_config;
+        let (mut text, access) = match module.filter(|_| !path.exists()) {
+            Some(module) => (new_config(layout, module), Access::ServerOwns),
+            None => (read(path)?, Access::Unchanged),
+        };
+        for (name, value) in [
+            ("port", self.address.port.to_string()),
+            ("raft.cluster-name", quoted(&self.cluster_name)),
+            ("raft.seeds", address::joined(&self.seeds)),
+            ("raft.cluster-user", quoted(&self.login.user)),
+            ("raft.cluster-password", quoted(&self.login.password)),
+        ] {
+            text = with_setting(&text, name, &value);
+        }
+        let text = with_own_user(&text, &password);
+        let shown = with_setting(&text, "raft.cluster-password", "(hidden)");
+        plan.file(path, access, text, &shown);
+        Ok(())
     }
 }
 
@@ -83,55 +159,32 @@ impl Gateway {
         Connection::plain(&self.address)?.log_in(&self.program)
     }
 
-    /// Adds what is missing, and what differs from the token. Other edits of the configuration stay.
-    pub fn plan(&self, plan: &mut Plan, layout: &Layout, token: &GatewayToken, module: &Path) -> Result<()> {
+    pub fn plan(&self, plan: &mut Plan, layout: &Layout) {
         plan.directory(&layout.keys, Access::Everybody);
-        let own_file = identity_file(layout);
-        let own = if own_file.exists() { read(&own_file)? } else { Identity::self_signed()?.pem };
-        let own_certificate =
-            certificates::from_pem(&own).map_err(|error| format!("{}: {error}", own_file.display()))?;
-        plan.file(
-            &own_file,
-            Access::Server,
-            own,
-            "(a certificate that is signed by its own key, and that key)",
-        );
-        // The module warns of a certificate that its own authorities do not accept.
-        let trusted = certificates::to_pem(&[token.trusted.clone(), own_certificate].concat());
-        plan.file(
-            &authorities_file(layout),
-            Access::Everybody,
-            trusted,
-            "(the authority's certificate, and the gateway's)",
-        );
         let shown = self.url().replace(&self.program.password, "(hidden)");
         plan.file(&url_file(layout), Access::Administrator, self.url() + "\n", &shown);
-
-        let path = &layout.gateway_config;
-        let (mut text, access) = match path.exists() {
-            true => (read(path)?, Access::Unchanged),
-            false => (new_config(layout, module), Access::ServerOwns),
-        };
-        for (name, value) in [
-            ("port", self.address.port.to_string()),
-            ("raft.cluster-name", quoted(&token.name)),
-            ("raft.seeds", address::joined(&token.seeds)),
-            ("raft.cluster-user", quoted(&token.gateway.user)),
-            ("raft.cluster-password", quoted(&token.gateway.password)),
-        ] {
-            text = with_setting(&text, name, &value);
-        }
-        let shown = with_setting(&text, "raft.cluster-password", "(hidden)");
-        plan.file(path, access, text, &shown);
-        Ok(())
     }
+}
+
+/// `text` with the gateway's own user, which has this password. Other users stay.
+fn with_own_user(text: &str, password: &str) -> String {
+    let rule = ledger::password_rule(password);
+    if text.contains(&rule) {
+        return text.into();
+    }
+    let local = Config::of(Path::new(""), text).value("raft.local-user").unwrap_or_default();
+    let names = Vec::from_iter(local.split_whitespace().filter(|name| *name != OWN_USER).chain([OWN_USER]));
+    let start = format!("user {OWN_USER} ");
+    let others: String =
+        text.lines().filter(|line| !line.starts_with(&start)).flat_map(|line| [line, "\n"]).collect();
+    with_setting(&others, "raft.local-user", &quoted(names.join(" "))) + &format!("{start}on {rule} +@all\n")
 }
 
 /// The settings without a value here get theirs from the token.
 fn new_config(layout: &Layout, module: &Path) -> String {
     format!(
-        "# A gateway of redis-raft. `redis-raft gateway` has written this file. If you run it again, it changes only the
-# port, the seeds and the login. See /usr/share/doc/redis-raft/docs/gateway.md.
+        "# A gateway of redis-raft. `redis-raft gateway` has written this file. It and `redis-raft renew` change only the
+# port, the seeds and the logins. See /usr/share/doc/redis-raft/docs/gateway.md.
 
 loadmodule {module}
 raft.gateway yes
@@ -158,6 +211,8 @@ raft.tls-enabled yes
 tls-ca-cert-file {authorities}
 tls-cert-file {identity}
 tls-key-file {identity}
+
+# With this user `redis-raft` administers the gateway, even while no node answers. It can use no data.
 ",
         module = quoted(module),
         keys = quoted(&layout.keys),

@@ -30,7 +30,7 @@ pub fn authorities_file(layout: &Layout) -> PathBuf {
     layout.keys.join("ca.crt")
 }
 
-fn authority_key_file(layout: &Layout) -> PathBuf {
+pub fn authority_key_file(layout: &Layout) -> PathBuf {
     layout.keys.join("ca.key")
 }
 

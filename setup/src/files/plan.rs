@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::machine::layout::Layout;
 use crate::{Result, note, say};
 
+pub const DRY_RUN: &str = "This was a dry run: nothing has changed.";
+
 /// Who may read a file.
 #[derive(Clone, Copy)]
 pub enum Access {
@@ -76,6 +78,18 @@ impl<'a> Plan<'a> {
 
     /// Prints the items, and the command that would follow them.
     pub fn show(&self, command: Option<&str>) -> Result<()> {
+        self.show_items()?;
+        command.map_or(Ok(()), |command| say(&format!("==> {command}\n")))?;
+        note(DRY_RUN);
+        Ok(())
+    }
+
+    /// For one step of several.
+    pub fn show_or_carry_out(&self, is_dry_run: bool) -> Result<()> {
+        if is_dry_run { self.show_items() } else { self.carry_out() }
+    }
+
+    fn show_items(&self) -> Result<()> {
         for item in &self.items {
             let (owner, mode) = self.rights(item).map_err(|error| failed(&item.path, &error))?;
             let name = self.layout.user.as_ref().map_or("", |user| user.name.as_str());
@@ -92,8 +106,6 @@ impl<'a> Plan<'a> {
                 }
             }?;
         }
-        command.map_or(Ok(()), |command| say(&format!("==> {command}\n")))?;
-        note("This was a dry run: nothing has changed.");
         Ok(())
     }
 

@@ -69,7 +69,7 @@ fn mistakes_are_named_before_anything_changes() {
         lab.run("a", "redis-raft token --gateway");
         lab.refuses("b", "redis-raft gateway TOKEN --port 16379", "choose another with --port");
         lab.refuses("b", "redis-raft join TOKEN", "this token is for `redis-raft gateway`");
-        lab.refuses("a", "redis-raft token --gateway --user default", "belongs to no token");
+        lab.refuses("a", "redis-raft token --gateway --user default", "is an administrator");
         lab.kill("b");
 
         // Only the node can find that the others do not reach it.
