@@ -118,8 +118,9 @@ pub fn run(layout: &Layout, arguments: &RecoverArguments) -> Result<()> {
     }
     service.wait_until(arguments.timeout, || match ask(source) {
         Ok(theirs) if theirs.has_leader && theirs.cluster_id != own.cluster_id => Ok(()),
-        Ok(_) => Err(format!("{0} is not recovered: run `redis-raft recover {0}` there", source.short())),
-        Err(failure) => Err(format!("{} {failure}", source.short())),
+        // A node without a log knows only its own password.
+        Err(failure) if !failure.is_wrong_login() => Err(format!("{} {failure}", source.short())),
+        _ => Err(format!("{0} is not recovered: run `redis-raft recover {0}` there", source.short())),
     })?;
     service.stop_node_now()?;
     let directory = Directory::at(&log);
@@ -194,8 +195,8 @@ fn recover(layout: &Layout, node: &Node, service: &mut Service, log: &Path, time
     note(String::from_utf8_lossy(&output.stdout).trim());
     start(layout, node, service, timeout)?;
     note(
-        "\nLet new machines join, and restart each gateway. Keep the lost machines from starting with their old logs, \
-         or they form a second cluster.",
+        "\nLet new machines join. Each gateway restarts by its timer, within a minute. Keep the lost machines from \
+         starting with their old logs, or they form a second cluster.",
     );
     Ok(())
 }

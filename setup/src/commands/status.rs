@@ -1,8 +1,9 @@
-//! `redis-raft status`: `RAFT.STATUS`, with advice that names this program's commands.
+//! `redis-raft status`: `RAFT.STATUS`, and what this program knows beyond it.
 
 use redisraft_resp::Reply;
 
-use crate::address::Address;
+use super::admin::Admin;
+use super::upkeep;
 use crate::connection::{Connection, Failure};
 use crate::files::gateway::Gateway;
 use crate::files::node::Node;
@@ -10,26 +11,20 @@ use crate::machine::layout::Layout;
 use crate::{Result, note, say};
 
 const MANUAL: &str = "/usr/share/doc/redis-raft/docs/";
-const HEADING: &str = "What to do:";
 
 pub fn run(layout: &Layout) -> Result<()> {
     let Some(node) = Node::read(layout)? else { return of_gateway(layout) };
-    let (table, map) = match node.connect().and_then(ask) {
-        Ok(answers) => answers,
-        Err(failure) => {
-            let failed = node.failed(layout, &failure);
-            let mut others = node.cluster.seeds.iter().filter(|seed| **seed != node.address);
-            let Some((seed, (table, map))) =
-                others.find_map(|seed| Some((seed, node.connect_to(seed).and_then(ask).ok()?)))
-            else {
-                return Err(failed);
-            };
-            note(&format!("This machine's node does not answer, so this is what {} sees.\n", seed.short()));
-            say(&report(&layout.program(), &table, &map))?;
-            return Err(failed);
-        }
+    let map = match node.connect().and_then(ask) {
+        Ok((table, map)) if is_member(&map) => say(&report(layout, &table)).map(|()| map)?,
+        Ok((_, map)) => return Err(ask_others(layout, &node, outside_cluster(layout, &map))),
+        Err(failure) => return Err(ask_others(layout, &node, node.failed(layout, &failure))),
     };
-    say(&report(&layout.program(), &table, &map))?;
+    // `RAFT.STATUS` has named whatever keeps the records from being read.
+    if let Ok(view) = Admin::of_node(layout, &node, true).and_then(|mut admin| admin.view()) {
+        upkeep::remarks(&view, &node.cluster.name)
+            .iter()
+            .try_for_each(|remark| say(&format!("\n{remark}")))?;
+    }
     match map.field("healthy").and_then(Reply::number) {
         Some(1_u8) => Ok(()),
         _ => Err("the cluster is not healthy".into()),
@@ -38,6 +33,34 @@ pub fn run(layout: &Layout) -> Result<()> {
 
 fn ask(mut connection: Connection) -> std::result::Result<(Reply, Reply), Failure> {
     Ok((connection.call(&["RAFT.STATUS"])?, connection.call(&["RAFT.STATUS", "MAP"])?))
+}
+
+fn is_member(map: &Reply) -> bool {
+    map.field("members").is_some_and(|members| !members.elements().is_empty())
+}
+
+/// Shows the cluster as another member sees it, and returns `trouble`, which is that of this machine's node.
+fn ask_others(layout: &Layout, node: &Node, trouble: String) -> String {
+    let others = node.cluster.seeds.iter().filter(|seed| **seed != node.address);
+    let mut answers = others.filter_map(|seed| Some((seed, node.connect_to(seed).and_then(ask).ok()?)));
+    let Some((seed, (table, _))) = answers.find(|(_, (_, map))| is_member(map)) else { return trouble };
+    note(&format!("This machine's node does not serve, so this is what {} sees.\n", seed.short()));
+    say(&report(layout, &table)).err().unwrap_or(trouble)
+}
+
+/// A node outside a cluster has no records, so the module would advise the steps by hand.
+fn outside_cluster(layout: &Layout, map: &Reply) -> String {
+    let problems = map.field("problems").map(Reply::elements).unwrap_or_default();
+    let (problem, program) =
+        (Vec::from_iter(problems.iter().filter_map(Reply::text)).join("; "), layout.program());
+    let cure = match problem.contains("removed") {
+        true => format!("`{program} join` with a new token brings it back, and `{program} reset` deletes it"),
+        false => format!(
+            "If it had a log, mount that disk and restart it. Otherwise it joins by itself when the others have a \
+             leader. If no node has a log any more, see {MANUAL}restore-cluster.md"
+        ),
+    };
+    format!("this machine's node is no member: {problem}\n{cure}")
 }
 
 fn of_gateway(layout: &Layout) -> Result<()> {
@@ -49,33 +72,9 @@ fn of_gateway(layout: &Layout) -> Result<()> {
     say(&format!("The gateway {} serves. `redis-raft status` on a node shows the cluster.", gateway.address))
 }
 
-/// The module's table and problems, and then its advice in this program's terms.
-fn report(program: &str, table: &Reply, map: &Reply) -> String {
-    let mut lines: Vec<_> = table.elements().iter().filter_map(Reply::text).collect();
-    let mut advice = lines.split_off(lines.iter().position(|line| line == HEADING).unwrap_or(lines.len()));
-    // The steps from the first one with raftlog-tool on are those of a recovery by hand.
-    if let Some(command) = advice.iter().position(|line| line.starts_with("    raftlog-tool recover")) {
-        advice.truncate(advice[..command].iter().rposition(|line| line.starts_with("* ")).unwrap_or(command));
-        advice.push(
-            "* If the logs are gone for good, this shows on each remaining node how to recover:".into(),
-        );
-        advice.push(format!("    {program} recover"));
-    }
-    let members = map.field("members").map(Reply::elements).unwrap_or_default();
-    lines.extend(advice.into_iter().map(|line| own_command(program, &line, members).unwrap_or(line)));
-    lines.join("\n").replace(" docs/", &format!(" {MANUAL}"))
-}
-
-/// The line with this program in the place of `redis-cli`, if it is a command for a node.
-fn own_command(program: &str, line: &str, members: &[Reply]) -> Option<String> {
-    let rest = line.strip_prefix("    redis-cli --tls $TLS_OPTIONS ")?.replace(" -c ", " ");
-    let removed = rest.split_once("RAFT.NODE REMOVE ").and_then(|(_, id)| {
-        let member =
-            members.iter().find(|it| it.field("id").and_then(Reply::number::<u64>) == id.parse().ok())?;
-        Address::parse(&member.field("addr")?.text()?).ok()
-    });
-    Some(match removed {
-        Some(address) => format!("    {program} cli RAFT.NODE REMOVE {address}"),
-        None => format!("    {program} cli {}", rest.replace(" -p 6379 ", " ")),
-    })
+/// The module's reply, with the paths of this machine.
+fn report(layout: &Layout, table: &Reply) -> String {
+    let text = Vec::from_iter(table.elements().iter().filter_map(Reply::text)).join("\n");
+    text.replace(" docs/", &format!(" {MANUAL}"))
+        .replace("    redis-raft ", &format!("    {} ", layout.program()))
 }

@@ -87,7 +87,9 @@ pub fn status_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done 
     state.serving.slots.map().inspect(|map| groups::add_to(&mut reply, map));
     gateways::add_to(&mut reply, &status);
     let (log_directory, is_paused) = (&state.log_directory, api::is_paused());
-    Advice { overview: &overview, settings: &settings, log_directory, is_paused }.add_to(&mut reply);
+    let has_program = advice::has_program(state.sharing.local().state());
+    Advice { overview: &overview, settings: &settings, log_directory, is_paused, has_program }
+        .add_to(&mut reply);
     ctx.reply_tree(&reply)
 }
 

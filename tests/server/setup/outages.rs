@@ -22,8 +22,9 @@ fn status_leads_from_a_lost_majority_to_a_recovered_cluster() {
         lab.kill("c");
         lab.wait_for("c", "redis-raft status", "Only if c:6379 is gone for good");
         let (code, advice, _) = lab.outcome("a", "redis-raft status");
-        let command = format!("redis-raft --dir '{}' ", lab.path("a", "").display());
+        let command = format!("redis-raft --dir '{}' remove c:6379", lab.path("a", "").display());
         assert!(code == Some(1) && advice.contains(&command) && !advice.contains("TLS_OPTIONS"), "{advice}");
+        assert!(lab.run("a", "redis-raft cli RAFT.STATUS").contains("    redis-raft remove c:6379"));
 
         // The disk of b is lost, and that of c turns up after the recovery.
         lab.kill("b");
@@ -36,6 +37,7 @@ fn status_leads_from_a_lost_majority_to_a_recovered_cluster() {
             );
         }
         lab.wait_for("a", "redis-raft status", "' recover");
+        lab.wait_for("b", "redis-raft status 2>&1", "it joins by itself");
         assert!(!lab.outcome("a", "redis-raft status").1.contains("raftlog-tool"));
         lab.kill("c");
         lab.refuses("a", "redis-raft recover d", "d is none of the members");

@@ -291,9 +291,13 @@ fn refusing(mut status: Status, ids: &[usize], error: &str) -> Status {
 
 /// The advice, without its line breaks.
 fn advised(status: &Status) -> String {
+    advised_with(status, false)
+}
+
+fn advised_with(status: &Status, has_program: bool) -> String {
     let (overview, mut reply) = (&Overview::of(status), Tree::Array(Vec::new()));
     let (settings, log_directory) = (&Default::default(), std::path::Path::new("/my log"));
-    advice::Advice { overview, settings, log_directory, is_paused: false }.add_to(&mut reply);
+    advice::Advice { overview, settings, log_directory, is_paused: false, has_program }.add_to(&mut reply);
     let Tree::Array(lines) = reply else { panic!("no array") };
     let lines = lines.iter().map(|line| if let Tree::Status(line) = line { line.trim() } else { "" });
     lines.collect::<Vec<_>>().join(" ")
@@ -349,6 +353,22 @@ fn each_problem_of_a_member_has_a_step_and_a_healthy_cluster_has_none() {
         assert!(advised(&status).contains("host-3:6379"), "{problem:?}");
     }
     assert!(advised(&refusing(sound(3), &[3], EMPTY)).contains("-h host-2 -p 6379 -c RAFT.NODE REMOVE 3"));
+}
+
+#[test]
+fn cluster_of_the_program_is_advised_the_programs_commands() {
+    let mut lagging = sound(3);
+    health(&mut lagging, 3).problem = Some(Problem::Loading);
+    for (status, command) in [
+        (refusing(sound(3), &[3], "timeout"), "redis-raft remove host-3:6379"),
+        (refusing(sound(3), &[3], "a:1: TLS: UnknownIssuer"), "redis-raft renew"),
+        (refusing(leaderless(), &[2, 3], EMPTY), "redis-raft recover"),
+        (lagging, "redis-raft cli -h host-3 -p 6379 INFO persistence"),
+    ] {
+        let advice = advised_with(&status, true);
+        assert!(advice.contains(command) && !advised(&status).contains("redis-raft"), "{advice}");
+        assert!(!advice.contains("RAFT.NODE") && !advice.contains("raftlog-tool"), "{advice}");
+    }
 }
 
 #[test]

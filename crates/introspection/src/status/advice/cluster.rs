@@ -146,6 +146,14 @@ impl Advice<'_> {
              nothing is lost.",
             [],
         )];
+        if self.has_program {
+            steps.push(step(
+                "If the logs are gone for good, run this on each node that has one. It changes nothing, and says how \
+                 to recover:",
+                ["redis-raft recover".into()],
+            ));
+            return steps;
+        }
         let mut place = format!("Stop the server of {own} by its supervisor, and run this on its host");
         if members.iter().filter(|assessed| !assessed.is_empty()).count() > 1 {
             steps.push(step(

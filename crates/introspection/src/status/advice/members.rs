@@ -80,6 +80,13 @@ impl Advice<'_> {
                 ),
                 [ping(dialled_addr)],
             ),
+            Some(DialFault::OtherCluster) if self.has_program => step(
+                format!(
+                    "{addr} is in another cluster, as after a recovery. Run this on the machine whose node has no leader. \
+                     It changes nothing, and says how to go on:"
+                ),
+                ["redis-raft recover".into()],
+            ),
             Some(DialFault::OtherCluster) => step(
                 format!(
                     "{addr} was recovered, was given RAFT.CLUSTER INIT, or runs on a wrong directory. Decide which cluster \
@@ -107,6 +114,12 @@ impl Advice<'_> {
                     [],
                 )];
             }
+            Some(DialFault::Tls) if self.has_program => step(
+                format!(
+                    "The error is: {error}. Check the clocks, and run this here and on the machine of {addr}:"
+                ),
+                ["redis-raft renew".into()],
+            ),
             Some(DialFault::Tls) => step(
                 format!(
                     "Give {addr} and this node the same raft.tls-enabled, and valid certificates from an authority in \
@@ -135,6 +148,8 @@ impl Advice<'_> {
         };
         let removal =
             self.removal(assessed.member).filter(|_| assessed.condition == Condition::Down).map(|command| {
+                // The program also ends the machine's login.
+                let command = if self.has_program { format!("redis-raft remove {addr}") } else { command };
                 step(
                     format!("Only if {addr} is gone for good, remove it, and then add a new node:"),
                     [command],

@@ -13,8 +13,17 @@ use redisraft_model::cluster::address::{self, HostPort};
 use redisraft_model::replies::errors::GATEWAY;
 use redisraft_model::replies::tree::{Tree, bulk};
 use redisraft_model::settings::Settings;
+use redisraft_model::shared_config;
 use redisraft_model::status::{GatewayStatus, NearMember};
 use std::path::Path;
+
+/// How the names of the users begin in which the program `redis-raft` keeps its records of nodes.
+const NODE_RECORDS: &[u8] = b"redis-raft:node:";
+
+/// Whether the cluster with these shared users was set up by the program `redis-raft`.
+pub fn has_program(shared: &shared_config::State) -> bool {
+    shared.users.keys().any(|name| name.starts_with(NODE_RECORDS))
+}
 
 /// Some sentences, and the commands that they introduce.
 struct Step {
@@ -33,6 +42,8 @@ pub struct Advice<'a> {
     pub log_directory: &'a Path,
     /// `CLIENT PAUSE` is in force.
     pub is_paused: bool,
+    /// See [`has_program`]. The steps then have that program's commands.
+    pub has_program: bool,
 }
 
 impl Advice<'_> {
@@ -56,7 +67,10 @@ impl Advice<'_> {
     }
 
     fn cli(&self, address: &str, command: &str) -> String {
-        cli(address, self.settings.tls_enabled, command)
+        match self.has_program {
+            true => format!("redis-raft cli{} {command}", place(address)),
+            false => cli(address, self.settings.tls_enabled, command),
+        }
     }
 
     fn own_cli(&self, command: &str) -> String {
@@ -84,8 +98,13 @@ pub fn at_gateway(gateway: &GatewayStatus, settings: &Settings, own: Result<(), 
 /// The shell command that sends `command` to `address`. `$TLS_OPTIONS` stands for the operator's own certificates.
 fn cli(address: &str, uses_tls: bool, command: &str) -> String {
     let tls = if uses_tls { " --tls $TLS_OPTIONS" } else { "" };
-    let place = HostPort::parse(address).map(|HostPort { host, port }| format!(" -h {host} -p {port}"));
-    format!("redis-cli{tls}{} {command}", place.unwrap_or_default())
+    format!("redis-cli{tls}{} {command}", place(address))
+}
+
+fn place(address: &str) -> String {
+    HostPort::parse(address)
+        .map(|HostPort { host, port }| format!(" -h {host} -p {port}"))
+        .unwrap_or_default()
 }
 
 /// Formats the steps. Commands are never wrapped, so that they can be pasted.
