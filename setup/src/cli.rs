@@ -87,7 +87,7 @@ pub enum Command {
     },
     /// Give this node a new certificate, and this node or gateway the present members and authority, without a restart
     Renew(RenewArguments),
-    /// Bring this node's files up to date with this release and its address, and restart it if that is needed
+    /// Bring this machine's node and gateway up to date with this release and their address, and restart them if need be
     Update(UpdateArguments),
     /// Show the cluster, and what to do about each problem. The exit code is 1 unless the cluster is healthy
     Status,

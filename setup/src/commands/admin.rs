@@ -179,7 +179,7 @@ impl Admin {
 }
 
 fn is_passing(error: &str) -> bool {
-    ["may have been made or not", "no answer yet", "send it again", "TRYAGAIN"]
+    ["may have been made or not", "no answer yet", "send it again", "TRYAGAIN", "CLUSTERDOWN"]
         .iter()
         .any(|it| error.contains(it))
 }

@@ -238,10 +238,9 @@ pub fn wait_for_server(
         Err(failure) if !failure.is_wrong_login() => Err(format!("the node {} {failure}", node.address)),
         result => Ok(result),
     })?;
-    let (seeds, password) = (address::joined(&node.cluster.seeds), &node.cluster.administrator.password);
     let update = |mut connection: Connection| {
-        connection.call(&["CONFIG", "SET", "raft.seeds", &seeds, "raft.cluster-password", password])?;
-        Ok(connection)
+        connection.call(&["CONFIG", "SET", "raft.seeds", &address::joined(&node.cluster.seeds)])?;
+        node.apply_login(&mut connection).map(|()| connection)
     };
     connection.and_then(update).map_err(|failure| node.failed(layout, &failure))
 }

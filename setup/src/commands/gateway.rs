@@ -4,15 +4,16 @@ use std::net::Ipv4Addr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use redisraft_model::tap::{self, Question, TapResponse};
+use redisraft_model::tickets::Presented;
 use redisraft_resp::info_field;
 
 use super::{invitation, members, upkeep};
 use crate::address::{self, Address};
 use crate::certificates::{self, Certificates};
-use crate::cli::{GatewayArguments, RenewArguments};
+use crate::cli::{GatewayArguments, RenewArguments, StartArguments};
 use crate::connection::{Connection, Failure, Login, reach};
 use crate::files::gateway::{self, Configured, Gateway};
-use crate::files::plan::Plan;
+use crate::files::plan::{DRY_RUN, Plan};
 use crate::ledger::{self, GATEWAY, Ledger};
 use crate::machine::layout::{Layout, for_shell};
 use crate::machine::programs::Programs;
@@ -66,10 +67,7 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
     let is_usable = |own: &mut Connection| own.call(&["RAFT.HEALTH", "LIVE"]).is_ok();
     let mut own = wanted.administer(layout).ok().and_then(|mut own| is_usable(&mut own).then_some(own));
     if own.is_none() && running.is_some() && !layout.has_systemd() {
-        return Err(format!(
-            "the running gateway needs a restart. Stop it, as by `kill $(cat {})`, and repeat this command",
-            for_shell(&layout.gateway_pid)
-        ));
+        return Err(needs_restart(layout));
     }
     let mut service = Service::gateway(layout, &programs.server);
     if arguments.start.dry_run {
@@ -96,6 +94,13 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
     let saved = saved.map(|file| format!(" It is also in {}.", file.display())).unwrap_or_default();
     note(&format!("\nGive your programs this URL, which has a password.{saved}\n"));
     say(&gateway.url())
+}
+
+fn needs_restart(layout: &Layout) -> String {
+    format!(
+        "the running gateway needs a restart. Stop it, as by `kill $(cat {})`, and repeat this command",
+        for_shell(&layout.gateway_pid)
+    )
 }
 
 /// Returns the gateway's settings, the login for the file of the URL, and the login to print.
@@ -155,7 +160,10 @@ fn redeem(token: &Token, program: &str) -> Result<(News, Login, Login)> {
 /// Asks as a gateway does, because these logins have no other right.
 fn ask(seeds: &[Address], trusted: &Certificates, login: &Login) -> Result<News> {
     let question = Question { wait_us: CONFIRMATION_US, ..Question::default() }.encode();
-    let words = Vec::from_iter([tap::COMMAND].into_iter().chain(question.iter().map(String::as_str)));
+    // Without this word, the members take the caller for a gateway of release 0.6.0.
+    let presented = String::from_utf8_lossy(&Presented::default().encode()).into_owned();
+    let words = [tap::COMMAND].into_iter().chain(question.iter().map(String::as_str));
+    let words = Vec::from_iter(words.chain([presented.as_str()]));
     members::ask_seeds(seeds, trusted, login, |_, mut connection| {
         let answer = connection.call(&words)?.bytes().and_then(TapResponse::decode);
         let news = answer.filter(|it| it.outline.leader.is_some()).and_then(|answer| {
@@ -211,6 +219,32 @@ pub fn renew(layout: &Layout, mut configured: Configured, arguments: &RenewArgum
         ));
     }
     Ok(())
+}
+
+/// Like [`renew`], and restarts a gateway of release 0.6.0, which lacks its own user. Starts one that is stopped.
+pub fn update(layout: &Layout, configured: Configured, arguments: &StartArguments) -> Result<()> {
+    let (programs, lock) = (Programs::find(layout, arguments.module.as_deref())?, upkeep::lock(layout)?);
+    renew(
+        layout,
+        configured.clone(),
+        &RenewArguments { authority: false, due: false, dry_run: arguments.dry_run },
+    )?;
+    if arguments.dry_run {
+        note(DRY_RUN);
+        return Ok(());
+    }
+    let mut service = Service::gateway(layout, &programs.server);
+    match configured.administer(layout) {
+        Ok(_) => {}
+        Err(Failure::Refused(_)) if !layout.has_systemd() => return Err(needs_restart(layout)),
+        Err(_) => service.start()?,
+    }
+    drop(lock);
+    service.wait_until(arguments.timeout, || {
+        let health = configured.administer(layout).and_then(|mut own| own.call(&["RAFT.HEALTH"]));
+        health.map_err(|failure| format!("the gateway {} {failure}", configured.address))
+    })?;
+    timer::enable(layout)
 }
 
 /// A program without the URL would write to Debian's own server, and get no error.

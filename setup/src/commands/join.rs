@@ -72,10 +72,9 @@ pub fn run(layout: &Layout, arguments: &JoinArguments) -> Result<()> {
     drop(lock);
     let (timeout, failed) = (arguments.start.timeout, |failure| node.failed(layout, &failure));
     if let Some(mut connection) = running.filter(|_| invitation.is_some()) {
-        let (seeds, password) = (address::joined(&node.cluster.seeds), &node.cluster.administrator.password);
-        let words = ["CONFIG", "SET", "raft.seeds", &seeds, "raft.cluster-password", password];
         // A node that was restarted meanwhile has read its files.
-        if connection.call(&words).is_ok() {
+        if connection.call(&["CONFIG", "SET", "raft.seeds", &address::joined(&node.cluster.seeds)]).is_ok() {
+            node.apply_login(&mut connection).map_err(failed)?;
             upkeep::reload(layout, &mut connection).map_err(failed)?;
             if is_removed(&mut connection) {
                 rejoin(&node, connection).map_err(failed)?;

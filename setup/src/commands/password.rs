@@ -28,26 +28,31 @@ pub fn run(layout: &Layout, is_dry_run: bool) -> Result<()> {
         (result, _) => result.map_err(|failure| node.failed(layout, &failure))?,
     };
     let admin = Admin::over(connection, &node, is_dry_run);
-    let mut upkeep = Upkeep::begin(layout, node, admin)?;
+    replace(layout, &mut Upkeep::begin(layout, node, admin)?)
+}
+
+/// The caller holds the lock.
+pub fn replace(layout: &Layout, upkeep: &mut Upkeep) -> Result<()> {
     let (password, user) = (generate()?, upkeep.node.cluster.administrator.user.clone());
     let (rule, mut plan) = (ledger::password_rule(&password), Plan::new(layout));
     // The record comes first, because the same command on another node ends each password that no record has.
     upkeep.admin.set(&upkeep::record_name(&upkeep.keys), &[&rule])?;
     upkeep.admin.set(&user, &[&rule])?;
-    upkeep.node.plan_update(&mut plan, layout, upkeep.node.cluster.seeds.clone(), &password)?;
-    if is_dry_run {
+    upkeep.node.plan_login(&mut plan, layout, &password)?;
+    if upkeep.admin.is_dry_run {
         return plan.show(None);
     }
     plan.carry_out()?;
     upkeep.admin = Admin::of_node(layout, &upkeep.node, false)?;
-    upkeep.admin.ask(|connection| connection.call(&["CONFIG", "SET", "raft.cluster-password", &password]))?;
+    upkeep.admin.ask(|connection| upkeep.node.apply_login(connection))?;
     upkeep.admin.set(&upkeep::record_name(&upkeep.keys), &["resetpass", &rule, OWN_PASSWORD])?;
 
-    let (view, name) = (upkeep.finish(false)?, &upkeep.node.cluster.name);
-    note(&format!("The node {} has a new password.", upkeep.node.address));
-    if view.is_complete(name) {
+    let view = upkeep.admin.view()?;
+    if view.is_complete(&upkeep.node.cluster.name) {
         end_stray(&mut upkeep.admin, &view, &user)?;
     }
+    let (view, name) = (upkeep.finish(false)?, &upkeep.node.cluster.name);
+    note(&format!("The node {} has a new password.", upkeep.node.address));
     let sharing = sharing(&view, name);
     if !sharing.is_empty() {
         note(&format!(

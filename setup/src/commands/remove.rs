@@ -46,7 +46,7 @@ pub fn run(layout: &Layout, host: &Address, is_dry_run: bool) -> Result<()> {
     sharing.retain(|other| *other != target);
     if !sharing.is_empty() && (is_member || !logins.is_empty()) {
         return Err(format!(
-            "{} may know the password of {}. First run `redis-raft password` there",
+            "{} may know the password of {}. First run `redis-raft update` there",
             target.short(),
             address::listed(&sharing)
         ));

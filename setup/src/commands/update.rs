@@ -2,9 +2,10 @@
 
 use super::bring_up::{self, LocalData, Start};
 use super::upkeep::{self, Upkeep};
-use super::{invitation, renew};
+use super::{gateway, invitation, password};
 use crate::Result;
-use crate::cli::{RenewArguments, UpdateArguments};
+use crate::cli::UpdateArguments;
+use crate::files::gateway::Configured;
 use crate::files::node::{self, Node};
 use crate::files::plan::Plan;
 use crate::machine::layout::Layout;
@@ -13,12 +14,14 @@ use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 
 pub fn run(layout: &Layout, arguments: &UpdateArguments) -> Result<()> {
-    if layout.gateway_config.exists() && !layout.node_config.exists() {
-        return renew::run(
-            layout,
-            &RenewArguments { authority: false, due: false, dry_run: arguments.start.dry_run },
-        );
+    let gateway = Configured::read(layout)?;
+    if layout.node_config.exists() || gateway.is_none() || arguments.address.is_some() {
+        update_node(layout, arguments)?;
     }
+    gateway.map_or(Ok(()), |gateway| gateway::update(layout, gateway, &arguments.start))
+}
+
+fn update_node(layout: &Layout, arguments: &UpdateArguments) -> Result<()> {
     let mut node = Node::require(layout)?;
     if node::founder_file(layout).exists() {
         return Err("the cluster is not founded yet: repeat `redis-raft init`".into());
@@ -48,7 +51,11 @@ pub fn run(layout: &Layout, arguments: &UpdateArguments) -> Result<()> {
         bring_up::wait_for_server(layout, &node, &mut service, arguments.start.timeout)?;
         bring_up::wait_until_ready(&node, &mut service, arguments.start.timeout)?;
         let _lock = upkeep::lock(layout)?;
-        invitation::settle(layout, &mut Upkeep::of_this_node(layout, false)?, None)?;
+        let mut upkeep = Upkeep::of_this_node(layout, false)?;
+        if password::sharing(&upkeep.admin.view()?, &node.cluster.name).contains(&node.address) {
+            password::replace(layout, &mut upkeep)?;
+        }
+        invitation::settle(layout, &mut upkeep, None)?;
     }
     Ok(())
 }

@@ -193,6 +193,7 @@ impl<'a> Upkeep<'a> {
             let view = self.admin.view()?;
             sweep(&mut self.admin, &view, &name)?;
             self.follow_members(&view)?;
+            self.follow_password(&view)?;
             let authority = self.authority(&view)?;
             let id = authority_id(&authority)?;
             let is_new = std::mem::take(&mut wants_certificate) || id != self.signer;
@@ -225,6 +226,20 @@ impl<'a> Upkeep<'a> {
         self.admin.change(&["CONFIG", "SET", "raft.seeds", &address::joined(&seeds)])
     }
 
+    /// A password that `requirepass` loses ends at the node's next start. So that line changes only when its password has
+    /// ended, and no other node can need it.
+    fn follow_password(&mut self, view: &View) -> Result<()> {
+        let (required, own) =
+            (node::settings(self.layout)?.value("requirepass"), &self.node.cluster.administrator);
+        let is_valid =
+            |it: &str| view.ledger.user("default").is_some_and(|user| user.has(&ledger::password_rule(it)));
+        let mut plan = Plan::new(self.layout);
+        if required.is_some_and(|it| !is_valid(&it)) && is_valid(&own.password) {
+            node::plan_required_password(&mut plan, self.layout, &own.password)?;
+        }
+        plan.show_or_carry_out(self.admin.is_dry_run)
+    }
+
     fn retire_authorities(&mut self, view: &View) -> Result<()> {
         let others =
             view.ledger.authorities().filter(|it| it.id() != self.signer && !view.ledger.is_former(it.id()));
@@ -251,6 +266,13 @@ pub fn is_changing_authority(view: &View) -> bool {
 /// What an operator should know of the ledger.
 pub fn remarks(view: &View, cluster: &str) -> Vec<String> {
     let mut remarks = Vec::new();
+    let unenrolled = view.ledger.unenrolled(cluster, &view.members);
+    if !unenrolled.is_empty() {
+        remarks.push(format!(
+            "Run `redis-raft update` on {}, which release 0.6.0 has set up.",
+            address::listed(&unenrolled)
+        ));
+    }
     let behind = lagging(view, cluster);
     if is_changing_authority(view) && !behind.is_empty() {
         remarks.push(format!(

@@ -25,6 +25,7 @@ pub struct Gateway {
 }
 
 /// What the configuration of this machine's gateway says.
+#[derive(Clone)]
 pub struct Configured {
     pub cluster_name: String,
     pub address: Address,

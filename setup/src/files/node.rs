@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use redisraft_config::config_lines::Line;
 use redisraft_model::settings::password_file;
+use redisraft_resp::Reply;
 
 use super::config::{Config, bytes_with_setting, edited, quoted};
 use super::plan::{Access, Plan};
@@ -192,12 +193,39 @@ impl Node {
         if seeds != self.cluster.seeds {
             settings.push(("raft.seeds", address::joined(&seeds), address::joined(&seeds)));
         }
-        if password != self.cluster.administrator.password {
-            let names = ["requirepass", "raft.cluster-password"];
-            settings.extend(names.map(|name| (name, quoted(password), "(hidden)".into())));
-        }
         plan_settings(plan, layout, settings)?;
-        (self.cluster.seeds, self.cluster.administrator.password) = (seeds, password.into());
+        self.cluster.seeds = seeds;
+        if password != self.cluster.administrator.password {
+            plan_required_password(plan, layout, password)?;
+            self.plan_login(plan, layout, password)?;
+        }
+        Ok(())
+    }
+
+    /// Makes this the password with which the node and this program log in.
+    pub fn plan_login(&mut self, plan: &mut Plan, layout: &Layout, password: &str) -> Result<()> {
+        self.cluster.administrator.password = password.into();
+        match settings(layout)?.value("raft.cluster-password-file").filter(|file| !file.is_empty()) {
+            Some(file) => {
+                plan.file(&target(file.as_ref())?, Access::Unchanged, format!("{password}\n"), "(hidden)");
+                Ok(())
+            }
+            None => plan_password(plan, layout, "raft.cluster-password", password),
+        }
+    }
+
+    /// Gives the running node the password of its files. A file of its own is read at each use.
+    pub fn apply_login(&self, connection: &mut Connection) -> std::result::Result<(), Failure> {
+        let name = "raft.cluster-password-file";
+        let file = connection.call(&["CONFIG", "GET", name])?.field(name).and_then(Reply::text);
+        if file.is_none_or(|file| file.is_empty()) {
+            connection.call(&[
+                "CONFIG",
+                "SET",
+                "raft.cluster-password",
+                &self.cluster.administrator.password,
+            ])?;
+        }
         Ok(())
     }
 
@@ -278,6 +306,15 @@ pub fn plan_directories(plan: &mut Plan, layout: &Layout) {
     plan.directory(&layout.keys, Access::Everybody);
     plan.directory(&layout.data, Access::ServerOwns);
     plan.directory(&layout.backups, Access::ServerOwns);
+}
+
+/// Makes this the password that the node asks for while it has no log.
+pub fn plan_required_password(plan: &mut Plan, layout: &Layout, password: &str) -> Result<()> {
+    plan_password(plan, layout, "requirepass", password)
+}
+
+fn plan_password(plan: &mut Plan, layout: &Layout, name: &str, password: &str) -> Result<()> {
+    plan_settings(plan, layout, vec![(name, quoted(password), "(hidden)".into())])
 }
 
 /// Gives an existing node these settings, each with its name, its value, and what a dry run shows of that.

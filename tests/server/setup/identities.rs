@@ -170,7 +170,7 @@ fn gateway_remembers_the_members_and_a_new_token_mends_one_that_has_lost_them() 
             lab.run(new, &format!("redis-raft join TOKEN --address {new}; redis-raft remove {old}"));
             lab.kill(old);
             assert_eq!(
-                lab.run(new, &format!("grep seeds {new}/raft.conf")),
+                lab.run(new, &format!("grep ^raft.seeds {new}/raft.conf")),
                 format!("raft.seeds {new}:6379")
             );
         };
@@ -268,11 +268,22 @@ fn nodes_with_one_password_and_no_records_get_their_own() {
         lab.refuses("a", "redis-raft password", "WRONGPASS");
         lab.run("a", "REDISCLI_AUTH=common redis-raft password");
         lab.refuses("a", "redis-raft remove c", "may know the password of b");
-        lab.run("b", "redis-raft password");
+        lab.wait_for("a", "redis-raft status", "Run `redis-raft update` on b and c");
+        lab.run("b", "redis-raft update");
+        // A start with a file that has lost the common password would end that.
+        lab.kill("b");
+        lab.run("b", "redis-raft update; grep -x 'requirepass common' b/raft.conf");
         assert!(logs_in(lab, "a", "c/raft.conf"), "c may come back");
         lab.run("a", "redis-raft remove c");
         assert!(!logs_in(lab, "a", "c/raft.conf"));
         pass_time(lab, &["a", "b"]);
+        assert_eq!(lab.outcome("b", "grep -w common b/raft.conf").0, Some(1));
+
+        // A password that is kept in a file of its own is replaced there.
+        lab.run("b", "sed -n 's/^raft.cluster-password //p' b/raft.conf | tee former >b/password");
+        lab.run("b", r#"sed -i "s,^raft.cluster-password .*,raft.cluster-password-file '$PWD/b/password'," b/raft.conf"#);
+        lab.kill("b");
+        lab.run("b", "redis-raft update; redis-raft password; if cmp -s former b/password; then false; fi");
         assert_eq!(lab.run("b", "redis-raft cli --cacert old.crt INCR visits"), "1");
         lab.wait_healthy("b", 2);
     });

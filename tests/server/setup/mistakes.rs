@@ -80,7 +80,8 @@ fn mistakes_are_named_before_anything_changes() {
 
         lab.run("d", "redis-raft init d");
         lab.refuses("b", "redis-raft join TOKEN", "the token is of another cluster");
-        lab.run("c", "redis-raft gateway $(redis-raft --dir a token --gateway)");
+        lab.run("a", "redis-raft token --gateway");
+        lab.run("c", "redis-raft gateway TOKEN");
         lab.run("d", "redis-raft token --gateway");
         lab.refuses("c", "redis-raft gateway TOKEN", "this machine has a gateway to the cluster");
     });

@@ -69,7 +69,8 @@ fn lines_of_the_manual_give_a_secure_cluster_that_survives_its_leader() {
                 "redis-cli --tls --cacert a/keys/ca.crt -h a PING; redis-cli -p 6390 GET visits";
             assert_eq!(lab.run("app", without_login).matches("NOAUTH").count(), 2);
             // Neither login of a gateway's token administers the cluster, and its machine has no secret of a node.
-            let as_gateway = "$(sed -En 's/^raft.cluster-(user|pass)\\w* /--\\1 /p' app/gateway.conf)";
+            let as_gateway =
+                "$(sed -En 's/^raft.cluster-(user|pass)\\w* /--\\1 /p' app/gateway.conf | xargs)";
             for login in
                 [format!("-u {}", lab.url.replace("127.0.0.1:6390", "a:6379")), format!("-h a {as_gateway}")]
             {
@@ -216,8 +217,8 @@ fn certificates_and_their_authority_are_replaced() {
         lab.run("a", "cat ca.key >a/keys/ca.key; redis-raft renew");
         lab.run("b", "redis-raft renew --due; cmp ca.crt b/keys/ca.crt");
         lab.run("a", "redis-raft renew --due; cmp ca.crt a/keys/ca.crt");
-        lab.kill("b");
         lab.run("a", "redis-raft token");
+        lab.kill("b");
         lab.run("b", "redis-raft join TOKEN");
         lab.wait_healthy("a", 2);
 
