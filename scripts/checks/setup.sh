@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# scripts/checks/setup.sh PACKAGE [valkey]: types the lines of the README and of the manual on fresh machines with systemd.
-# A program counts through a gateway while the leader is killed, and all machines upgrade and reboot at once. It also
-# follows the way by hand. With FORMER_PACKAGE, the .deb of the last release, that release sets the cluster up.
+# scripts/checks/setup.sh PACKAGE [valkey]: plays a year on machines with systemd, by the lines of the README and the manual.
+# A counter and a Celery work through a gateway, while all machines upgrade and reboot at once, all nodes are replaced, the
+# authority changes, and all nodes are lost and come back from an S3 server. It also follows the way by hand. With
+# FORMER_PACKAGE, the .deb of the last release, that release sets the cluster up.
 # PACKAGE is the .deb of scripts/package.sh. The machines have Debian 12 and Redis, or Debian 13 and Valkey. It needs root.
 set -Eeuo pipefail
 [ -f "${1:-}" ] || { echo "usage: $0 PACKAGE [valkey]" >&2 && exit 2; }
@@ -10,28 +11,33 @@ package="$(realpath "$1")" product="${2:-redis}" script="$(realpath "$0")"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/prepare.sh"
 . scripts/lib/images.sh
 . scripts/lib/machines.sh
-need systemd-nspawn:systemd-container tcpdump:tcpdump pgrep:procps
-hosts=(a b c app)
+. scripts/checks/setup/programs.sh
+. scripts/checks/setup/disaster.sh
+need systemd-nspawn:systemd-container tcpdump:tcpdump pgrep:procps pip:python3-pip
+hosts=(a b c app d e f g h i)
 
 if [ -z "${MACHINES:-}" ]; then
     suite=bookworm
     [ "$product" = redis ] || suite=trixie
-    IMAGE="$(prepare_image "$suite" "$product-server")"
+    IMAGE="$(prepare_image "$suite" "$product-server" python3 rclone jq prometheus-redis-exporter curl)"
+    fetch_celery
+    fetch_store
     machines="$(mktemp -d "$images/machines.XXXXXX")"
     trap 'remove_control_groups "${hosts[@]}"; rm -rf "$machines"' EXIT
     # The end of the namespaces ends every machine.
-    IMAGE="$IMAGE" MACHINES="$machines" timeout 1800 unshare --net --mount --pid --fork --kill-child --mount-proc \
+    IMAGE="$IMAGE" MACHINES="$machines" timeout 3600 unshare --net --mount --pid --fork --kill-child --mount-proc \
         "$script" "$package" "$product"
     exit
 fi
 machines="$MACHINES" token="" url=""
 trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2; tail -n 8 "$machines"/*/var/log/"$product"/*.log >&2' ERR
 
+# The timers need three minutes to change the authority.
 eventually() {
-    local end=$((SECONDS + 90))
+    local end=$((SECONDS + 300))
     until "$@" >/dev/null 2>&1; do
         ((SECONDS < end)) || "$@"
-        sleep 0.2
+        sleep 0.5
     done
 }
 
@@ -50,6 +56,7 @@ give() {
 # start_fresh PACKAGE HOST ..
 start_fresh() {
     local host
+    for host in "${@:2}"; do install_machine "$IMAGE" "$host"; done
     give "$@"
     shift
     start "$@"
@@ -99,23 +106,18 @@ is_healthy() {
     on "$1" 'redis-raft cli RAFT.STATUS' | grep 'Healthy: 3 voters'
 }
 
-counted() {
-    grep -c . "$machines/app/var/lib/counts"
+# trusts_only AUTHORITY HOST ..: a gateway also trusts its own certificate.
+trusts_only() {
+    local host
+    for host in "${@:2}"; do
+        [ "$(on "$host" "cat /etc/redis-raft/*ca.crt; cat /etc/redis-raft/gateway.pem 2>/dev/null || true" |
+            sed -n '/BEGIN CERT/{n;p}' | sort | uniq -u)" = "$1" ] || return 1
+    done
 }
 
-has_counted() {
-    (($(counted) >= $1))
-}
-
-goes_on_counting() {
-    eventually has_counted $(($(counted) + 50))
-}
-
-# So far the program has seen no error, and each number once.
-has_seen_no_error() {
-    goes_on_counting
-    [ "$(on app 'systemctl show --value -p NRestarts count')" = 0 ]
-    awk '$0 != NR { print "line " NR " of the counts is " $0; exit 1 }' "$machines/app/var/lib/counts"
+# Prints the first line of the newest authority that this node trusts.
+authority_of() {
+    sed -n '/BEGIN CERT/{n;p}' "$machines/$1/etc/redis-raft/ca.crt" | tail -1
 }
 
 # runs_what_is_installed HOST UNIT
@@ -124,8 +126,8 @@ runs_what_is_installed() {
 }
 
 echo "== The README's lines"
-make_machines "$IMAGE" "${hosts[@]}"
-start_fresh "${FORMER_PACKAGE:-$package}" "${hosts[@]}"
+make_network "${hosts[@]}"
+start_fresh "${FORMER_PACKAGE:-$package}" a b c app
 tcpdump --relinquish-privileges root --interface switch --packet-buffered -w - >"$machines/capture" 2>"$machines/tcpdump.log" &
 capture=$!
 eventually grep listening "$machines/tcpdump.log"
@@ -133,47 +135,49 @@ follow README.md 'redis-raft init'
 [ "$(tail -1 <<<"$said")" = 1 ]
 eventually is_healthy a
 [ "$(on app "$product-cli DBSIZE")" = 0 ] # Debian's own server has got nothing
-if [ -n "${FORMER_PACKAGE:-}" ]; then
-    echo "== The upgrade from the last release"
-    give "$package" "${hosts[@]}"
-    at_once "$(block docs/upgrading.md 'redis-raft_*.deb')" "${hosts[@]}"
-    is_healthy a
-    at_once "$(block docs/upgrading.md 'redis-raft update')" a b c
-    for host in a b c; do runs_what_is_installed "$host" "$product-server"; done
-    eventually is_healthy a
-    type_at a 'redis-raft cli -e RAFT.ROTATE_SECRET; redis-raft token --gateway'
-fi
 type_at app 'redis-raft gateway TOKEN'
 type_at app "$(advised 'systemctl disable')"
 type_at a 'redis-raft init a b c'
 type_at a "$(advised maxmemory)"
+on app 'redis-raft cli -e SET the-secret-key the-secret-value'
+start_programs
+
+if [ -n "${FORMER_PACKAGE:-}" ]; then
+    echo "== The upgrade from the last release"
+    give "$package" a b c app
+    at_once "$(block docs/upgrading.md 'redis-raft_*.deb')" a b c app
+    is_healthy a
+    watch_for_errors
+    at_once "$(block docs/upgrading.md 'redis-raft update')" a b c
+    for host in a b c; do runs_what_is_installed "$host" "$product-server"; done
+    has_seen_no_error
+    type_at app "$(block docs/upgrading.md 'redis-raft update')"
+    eventually is_healthy a
+    type_at a 'redis-raft status'
+    type_at a "$(advised RAFT.ROTATE_SECRET)"
+    has_lost_no_job
+fi
 [ "$(on b "stat -c '%U:%G %a' /etc/$product/raft.conf /etc/redis-raft/{ca.key,node.pem}" | xargs)" = \
     "$product:$product 640 root:root 600 root:$product 640" ]
 on b 'redis-raft cli -e RAFT.BACKUP NOW && ls /usr/share/man/man1/redis-raft{,-join}.1.gz /usr/share/bash-completion/completions/redis-raft'
 
-echo "== A program counts"
-cat >"$machines/app/etc/systemd/system/count.service" <<END
-[Service]
-ExecStart=sh -c '$product-cli --no-auth-warning -e -u $url -r -1 -i 0.01 INCR the-counted-key | cat >>/var/lib/counts'
-Restart=always
-RestartSec=1
-[Install]
-WantedBy=multi-user.target
-END
-on app "touch /var/lib/counts; systemctl enable --now count; redis-raft cli -e SET the-secret-key the-secret-value"
-goes_on_counting
+echo "== The leader is killed, and certificates, passwords and another program's user change"
+watch_for_errors
 for host in a b c; do
     if on "$host" 'redis-raft cli -e RAFT.HEALTH LEADER' >/dev/null 2>&1; then leader="$host"; fi
 done
 on "$leader" "kill -9 \$(systemctl show --value -p MainPID $product-server)"
 goes_on_counting
 eventually is_healthy "$leader"
-for host in a b c; do type_at "$host" "$(block docs/certificates.md 'redis-raft renew' | cut -d '$' -f 2)"; done
+for line in renew password 'user add billing --prefix billing:' 'user remove billing' status; do
+    at_once "redis-raft $line" a b c
+done
 has_seen_no_error
 
 echo "== All nodes upgrade at once, and take the package's redis.conf"
-upgrade="rm /etc/redis/redis.conf; apt install --reinstall -o Dpkg::Options::=--force-confmiss $product-server $product-tools"
-for line in "$upgrade" 'apt install --reinstall ./redis-raft_*.deb'; do
+upgrades=("rm /etc/redis/redis.conf; apt install --reinstall -o Dpkg::Options::=--force-confmiss $product-server $product-tools"
+    'apt install --reinstall ./redis-raft_*.deb')
+for line in "${upgrades[@]}"; do
     at_once "$line" a b c
     for host in a b c; do runs_what_is_installed "$host" "$product-server"; done
     eventually is_healthy a
@@ -187,57 +191,100 @@ eventually is_healthy a
 has_seen_no_error
 for host in a b c; do [ "$(on "$host" "journalctl -u $product-server | grep -c 'it is its turn'")" -ge 3 ]; done
 
-echo "== The gateway's machine upgrades and reboots, and the package stays under a running server"
-for line in "apt install --reinstall $product-tools" 'apt install --reinstall ./redis-raft_*.deb'; do
-    type_at app "$line"
+echo "== All machines upgrade at once, and the package stays under a running server"
+for line in "${upgrades[@]}"; do
+    at_once "$line" a b c app
     runs_what_is_installed app "$product-server@gateway"
+    eventually is_healthy a
+    has_lost_no_job
 done
 for host in a app; do
     type_at "$host" 'if apt remove redis-raft; then false; fi; redis-raft --version'
     grep -q 'would not start again' <<<"$said"
 done
-reboot_in_order app
-eventually has_booted app
-goes_on_counting
 
 echo "== All machines lose their power"
-halt KILL "${hosts[@]}"
-start "${hosts[@]}"
-goes_on_counting
+on app 'systemctl stop worker' # A job that Celery has popped would die with its worker.
+halt KILL a b c app
+start a b c app
 eventually is_healthy a
+has_lost_no_job
 
 echo "== A new machine takes the place of the first"
+watch_for_errors
 halt KILL a
-install_machine "$IMAGE" a
 start_fresh "$package" a
 type_at b 'redis-raft token'
 type_at a 'apt install ./redis-raft_*.deb && redis-raft join TOKEN'
 eventually is_healthy a
-follow docs/tokens.md 'ACL DELUSER'
-on app 'systemctl stop count'
-# A lost write would give its number a second time.
-last="$(grep -E '^[0-9]+$' "$machines/app/var/lib/counts" | awk '$0 <= last { print $0 " after " last; exit 1 } { last = $0 } END { print last }')"
-(($(on app 'redis-raft cli GET the-counted-key') >= last))
-[ "$(on app 'redis-raft cli GET the-secret-key')" = the-secret-value ]
-
-echo "== The traffic between the machines"
-on app 'echo the-control >/dev/udp/a/9'
-eventually grep -q the-control "$machines/capture"
-kill "$capture"
-secrets="$(sed -n 's/^raft.cluster-password //p' "$machines"/{b,app}/etc/"$product"/*.conf; grep -oE '[0-9a-f]{32}' <<<"$url")"
-[ "$(wc -l <<<"$secrets")" = 3 ]
-if grep -aoF -e "$secrets" -e the-counted-key -e the-secret -e INCR -e AUTH "$machines/capture"; then false; fi
-captured="$(stat -c %s "$machines/capture")"
+has_seen_no_error
 
 echo "== A majority is lost"
+on c 'redis-raft cli -e CONFIG REWRITE; redis-raft cli -e RAFT.BACKUP NOW; cp -r /var/lib/*-backups /srv/copy'
+on app 'systemctl stop count producer worker' # The remaining node may lack the last writes.
 at_once 'redis-raft stop --now; rm -rf /var/lib/redis/*; systemctl start redis-server' a b
 eventually on c '{ redis-raft status || true; } | grep "redis-raft recover"'
 type_at c 'redis-raft recover'
 at_once "$(advised recover)" a b c
 eventually is_healthy a
+on app 'systemctl start count producer worker'
+has_lost_no_job
+
+echo "== The backups go to an S3 server"
+turn_backups_on c
+
+echo "== Machines with other addresses replace all nodes"
+start_fresh "$package" d e f
+watch_for_errors
+for pair in a:d b:e c:f; do
+    old="${pair%:*}" new="${pair#*:}"
+    type_at c 'redis-raft token'
+    type_at "$new" "apt install ./redis-raft_*.deb && redis-raft join TOKEN --address $new"
+    type_at "$new" "redis-raft remove $old"
+    eventually is_healthy "$new"
+    type_at "$old" "redis-raft cli -h $new PING"
+    [[ $said != *PONG* ]]
+done
+halt RTMIN+4 a b c
+eventually trusts_only "$(authority_of f)" d e f app
+has_seen_no_error
+
+echo "== The authority changes, and the gateway's machine reboots"
+turn_monitoring_on d e f
+former="$(authority_of d)"
+at_once "$(block docs/certificates.md 'renew --authority' | cut -d '$' -f 2)" d e f
+for _ in 1 2 3; do at_once 'systemctl start redis-raft-renew' d e f app; done
+[ "$(authority_of d)" != "$former" ]
+eventually trusts_only "$(authority_of d)" d e f app
+has_seen_no_error
+reboot_in_order app
+eventually has_booted app
+has_lost_no_job
+is_monitored d e f
+
+echo "== The traffic between the machines"
+on app 'echo the-control >/dev/udp/d/9'
+eventually grep -q the-control "$machines/capture"
+kill "$capture"
+secrets="$(sed -n 's/^raft.cluster-password //p' "$machines"/{e,app}/etc/"$product"/*.conf; grep -oE '[0-9a-f]{32}' "$machines/app/etc/jobs.url")"
+[ "$(wc -l <<<"$secrets")" = 3 ]
+if grep -aoF -e "$secrets" -e the-counted-key -e the-secret -e INCR -e AUTH "$machines/capture"; then false; fi
+captured="$(stat -c %s "$machines/capture")"
+
+undo_a_flush d
+survive_disasters
+
+echo "== What the programs have seen"
+has_lost_no_job
+on app 'systemctl disable --now count producer worker'
+last="$(has_lost_no_count)"
+(($(on app 'redis-raft cli GET the-counted-key') >= last))
+[ "$(on app 'redis-raft cli GET the-secret-key')" = the-secret-value ]
+halt KILL g h i
 
 echo "== Start again, and go the way by hand, with TLS"
-on c 'redis-raft cli -e CONFIG REWRITE; redis-raft cli -e RAFT.BACKUP NOW; cp -r /var/lib/*-backups /srv/copy'
+hosts=(a b c app)
+start a b c
 lines="$(block docs/setup.md 'redis-raft reset' | sed 's/^ *c\$ //')"
 at_once "$lines" "${hosts[@]}"
 type_at c 'systemctl start redis-server; redis-cli SET key value; if redis-raft init c; then false; fi'
@@ -253,7 +300,10 @@ type_at a "$(block docs/tls.md /CN=ca)"
 # shellcheck disable=SC2016 # the machine's shell expands it
 fill='editor() { sed -Ei "s/THIS_HOST/$(ip -o -4 addr show eth0 | grep -oP "inet \K[\d.]+")/; s/HOST_/10.97.0./g; s/PASSWORD/secret/
     s/NAME/trial/; s/^# (port |tls-|raft.tls-)/\1/" "$1"; }'
-for host in "${hosts[@]}"; do
+type_at a "$(block docs/tls.md /CN=app | grep -v PING)"
+on a 'tar -c ca.crt app.crt app.key' | on app 'tar -x'
+type_at app "$(block docs/tls.md 'install -o root' | sed s/node/app/g)"
+for host in a b c; do
     [ "$host" = a ] || on a 'tar -c ca.crt node.crt node.key' | on "$host" 'tar -x'
     type_at "$host" "$(block docs/tls.md 'install -o root')"
 done
@@ -276,4 +326,4 @@ systemd-nspawn --quiet --directory "$machines/a" --network-namespace-path /run/n
     redis-raft init localhost; redis-raft token --gateway | redis-raft gateway | tee url
     $product-cli -e -u \$(cat url) INCR visits; [ \$(ps -o user= -C $product-server | uniq) = $product ]"
 
-echo "passed: the program counted to $last, and $captured bytes of traffic show no password, key or value"
+echo "passed: the program counted to $last, Celery did $(lines_in jobs-saved) jobs, and $captured bytes of traffic show no password, key or value"

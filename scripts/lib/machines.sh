@@ -7,7 +7,8 @@ declare -A supervisor_of
 
 # prepare_image SUITE PACKAGE ..: prints a root with systemd, whose apt can install these packages without a network.
 prepare_image() {
-    local image="$images/$1-booted-$2"
+    local image
+    image="$images/$1-booted-$(cksum <<<"${*:2}" | cut -d ' ' -f 1)"
     if [ ! -e "$image" ]; then
         debian "$1" >&2
         rm -rf "$image.new"
@@ -21,10 +22,9 @@ prepare_image() {
     echo "$image"
 }
 
-# make_machines IMAGE HOST ..: the first one has the address 10.97.0.1.
-make_machines() {
-    local image="$1" host number=0 names=()
-    shift
+# make_network HOST ..: the first one has the address 10.97.0.1.
+make_network() {
+    local host number=0 names=()
     mount -t tmpfs none /run
     ip link set lo up
     ip link add switch up address 02:00:00:00:00:fe type bridge
@@ -35,7 +35,6 @@ make_machines() {
         printf '%s\n' "link set lo up" "addr add 10.97.0.$number/24 dev eth0" "link set eth0 up" | ip -netns "$host" -batch -
     done
     printf '%s\n' "127.0.0.1 localhost" "${names[@]}" >"$machines/hosts"
-    for host in "$@"; do install_machine "$image" "$host"; done
 }
 
 # install_machine IMAGE HOST

@@ -28,7 +28,7 @@ workflows="$PWD/target/lint/workflows"
 "$workflows/bin/actionlint" .github/workflows/*.yml
 
 shellcheck --exclude SC1091,SC2034 .ci/run scripts/{demo,manual,release,test}.sh scripts/build/set-version.sh \
-    scripts/checks/{apps,large,matrix,mutate,redis-suite,sanitize,setup,upgrade}.sh \
+    scripts/checks/{apps,large,matrix,mutate,redis-suite,sanitize,setup,upgrade}.sh scripts/checks/setup/*.sh \
     scripts/bench/{conditions,figures,put-figures}.sh scripts/lib/{bootstrap,from-conda,languages,machines,rustc-wrapper}.sh \
     scripts/lint/{dependencies,scripts}.sh tests/sanitizer/rustc.sh packaging/entrypoint.sh
 ruff check --quiet --no-cache examples scripts tests
