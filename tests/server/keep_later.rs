@@ -54,6 +54,88 @@ fn flush_is_reverted_across_a_change_of_leader_and_later_writes_stay() {
 }
 
 #[test]
+fn jobs_of_queues_that_were_written_since_come_back_beside_the_present_ones() {
+    let _serial = serial(seconds(300));
+    let mut cluster = Cluster::start_calm(2);
+    let leader = cluster.leader();
+    let (asked, mut client) = (1 - leader, cluster.connect(leader));
+    for (mistake, moment) in [
+        ("FLUSHALL", "BEFORE-FLUSH BY TRANSACTION"),
+        ("DEL celery quiet {drained} same other", "BEFORE-WRITE other MATCH [^f]*"),
+        ("FLUSHALL", "BEFORE-FLUSH BY SWAP"),
+    ] {
+        run_all(
+            &mut client,
+            "FLUSHALL; LPUSH celery 1 2; LPUSH quiet 1; LPUSH {drained} 1; MSET same 1 other 1",
+        );
+        run_all(&mut client, &format!("PEXPIREAT quiet 99999999999999; {mistake}"));
+        run_all(&mut client, "LPUSH celery 3; LPUSH {drained} 2; RPOP {drained}; SET same 1");
+        let line = format!("RAFT.RESTORE {moment} KEEP-LATER");
+        expect(&cluster, asked, &line, &["add BESIDE former:"]);
+        let parts = ["brought back: 4", "beside them: 2 (\"former:{celery}\", \"former:{drained}\")"];
+        let plan = expect(&cluster, asked, &format!("{line} BESIDE former:"), &parts);
+        run_all(&mut client, "LPUSH quiet 2");
+        let undo = next(&expect(&cluster, asked, &next(&plan), &["4 brought back (3 of them beside"]));
+        let lists = ["celery", "former:{celery}", "quiet", "former:{quiet}", "former:{drained}"];
+        let jobs = lists.map(|list| client.run(&format!("LRANGE {list} 0 -1")).text());
+        assert_eq!(jobs, ["3", "2 1", "2", "1", "1"], "{moment}");
+        assert_eq!(client.run("PEXPIRETIME former:{quiet}").integer(), 99999999999999);
+        assert_eq!(client.run("DBSIZE").integer(), 7);
+
+        let script = crate::manual::block("restore.md", "LMOVE");
+        client.call(&["EVAL", script.split('"').nth(1).unwrap(), "2", "former:{celery}", "celery"]).unwrap();
+        restore(&cluster, asked, &undo, &[]);
+        assert_eq!(client.run("LRANGE celery 0 -1").text(), "3 2 1");
+        assert_eq!(client.run("DBSIZE").integer(), 3, "{moment}: {}", client.run("KEYS *"));
+        cluster.wait_converged();
+    }
+}
+
+#[test]
+fn former_values_replace_no_key_and_respect_maxmemory_and_the_rights_of_users() {
+    let _serial = serial(seconds(300));
+    let cluster = single_node();
+    let mut client = cluster.connect(0);
+    run_all(
+        &mut client,
+        "SETRANGE a:large 20000000 x; LPUSH b:jobs 1; FLUSHALL; SET a:large 1; LPUSH b:jobs 2",
+    );
+    let refuses = |line: &str, part: &str| {
+        let reply = ask(&cluster, 0, line).to_string();
+        assert!(reply.contains("ERR") && reply.contains(part), "{line}: {reply}");
+    };
+    let line = "RAFT.RESTORE BEFORE-FLUSH KEEP-LATER BESIDE b:former:";
+    for way in ["TRANSACTION", "SWAP"] {
+        let plan = expect(&cluster, 0, &format!("{line} BY {way}"), &["beside them: 2"]);
+        run_all(&mut client, "SET b:former:{b:jobs} mine");
+        refuses(&next(&plan), "nothing was restored: the name \"b:former:{b:jobs}\" is taken");
+        assert_eq!(
+            (client.run("DBSIZE").integer(), client.run("GETDEL b:former:{b:jobs}").text()),
+            (3, "mine".into())
+        );
+        if way == "TRANSACTION" {
+            run_all(&mut client, "SET b:former:{a:large} mine");
+            refuses(line, "is taken");
+            run_all(&mut client, "DEL b:former:{a:large}; CONFIG SET maxmemory 15mb");
+            refuses(line, "raise maxmemory");
+            run_all(&mut client, "CONFIG SET maxmemory 0");
+        }
+    }
+
+    run_all(
+        &mut client,
+        "FLUSHALL; LPUSH a:jobs 1; LPUSH b:jobs 1; FLUSHALL; LPUSH a:jobs 2; LPUSH b:jobs 2",
+    );
+    run_all(&mut client, "ACL SETUSER b on >secret ~b:* +@all");
+    let mut narrow = cluster.connect(0);
+    run_all(&mut narrow, "AUTH b secret");
+    assert!(narrow.run(&format!("{line} MATCH b:*")).to_string().contains("NOPERM"));
+    restore(&cluster, 0, &format!("{line} MATCH b:*"), &["beside them: 1"]);
+    assert_eq!(narrow.run("LMOVE b:former:{b:jobs} b:jobs LEFT RIGHT").text(), "1");
+    assert_eq!(client.run("DBSIZE").integer(), 2);
+}
+
+#[test]
 fn wrong_writes_are_found_by_key_entry_or_time() {
     let _serial = serial(seconds(300));
     let cluster = single_node();

@@ -56,6 +56,10 @@ pub const COMMANDS: &[(&str, &str)] = &[
         "Plan to take back the writes up to that time or entry, and keep all writes since.",
     ),
     (
+        "RAFT.RESTORE .. KEEP-LATER BESIDE prefix",
+        "Also bring back the former values of the keys that were written since, under that prefix.",
+    ),
+    (
         "RAFT.RESTORE KEPT [offset]",
         "List the keys that KEEP-LATER leaves out because they were written since.",
     ),

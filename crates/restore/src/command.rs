@@ -1,5 +1,6 @@
 //! The words of `RAFT.RESTORE`.
 
+use crate::beside::Prefix;
 use crate::given_time::GivenTime;
 use crate::mistake::Until;
 use crate::moment::{Moment, local};
@@ -12,8 +13,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 const USAGE: &str = "write RAFT.RESTORE TIME time [UNTIL time] | ENTRY index [UNTIL index] | BEFORE-FLUSH | \
-                     BEFORE-WRITE key | BACKUP file | UNDO id [FORCE], then perhaps KEEP-LATER, MATCH pattern and \
-                     BY TRANSACTION|SWAP; or RAFT.RESTORE CONFIRM id | CANCEL | STATUS | KEPT [offset]";
+                     BEFORE-WRITE key | BACKUP file | UNDO id [FORCE], then perhaps KEEP-LATER [BESIDE prefix], \
+                     MATCH pattern and BY TRANSACTION|SWAP; or RAFT.RESTORE CONFIRM id | CANCEL | STATUS | KEPT [offset]";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum RestoreCommand {
@@ -31,6 +32,8 @@ pub struct Wish {
     pub way: Option<Way>,
     /// With `KEEP-LATER`: the end of the mistake.
     pub until: Option<Until>,
+    /// With `KEEP-LATER`: the keys that stay get their former values beside them, under this prefix.
+    pub beside: Option<Prefix>,
     /// An `UNDO` may return more keys than its restore has changed.
     pub force: bool,
 }
@@ -66,8 +69,9 @@ fn is_keep_later(word: &[u8]) -> bool {
 
 /// Joins the words up to the next option, so that a time needs no quotes. Also returns the remaining words.
 fn before_option<'a, 'w>(words: &'a [&'w [u8]]) -> (Vec<u8>, &'a [&'w [u8]]) {
-    let is_option =
-        |word: &&[u8]| ["match", "by", "until"].iter().any(|name| is(word, name)) || is_keep_later(word);
+    let is_option = |word: &&[u8]| {
+        ["match", "by", "until", "beside"].iter().any(|name| is(word, name)) || is_keep_later(word)
+    };
     let (first, rest) = words.split_at(words.iter().position(is_option).unwrap_or(words.len()));
     (first.join(&b' '), rest)
 }
@@ -112,7 +116,7 @@ impl Target {
 impl Wish {
     fn with_options(target: Target, mut options: &[&[u8]]) -> Result<Wish, String> {
         let (mut wish, mut keeps_later, mut end) =
-            (Wish { target, pattern: None, way: None, until: None, force: false }, false, None);
+            (Wish { target, pattern: None, way: None, until: None, beside: None, force: false }, false, None);
         while let [name, after_name @ ..] = options {
             let (option, mut rest) = options.split_at(options.len().min(2));
             match option {
@@ -123,6 +127,9 @@ impl Wish {
                 [_, _] if is(name, "until") && end.is_none() => {
                     let (text, after) = before_option(after_name);
                     (end, rest) = (Some(text), after);
+                }
+                [_, prefix] if is(name, "beside") && wish.beside.is_none() => {
+                    wish.beside = Some(Prefix::parse(prefix)?)
                 }
                 [_, pattern] if is(name, "match") && wish.pattern.is_none() => {
                     wish.pattern = Some(pattern.to_vec())
@@ -138,7 +145,12 @@ impl Wish {
             options = rest;
         }
         wish.until = (keeps_later || end.is_some()).then(|| wish.target.until(end.as_deref())).transpose()?;
-        Ok(wish)
+        match wish.beside.is_some() && wish.until.is_none() {
+            true => {
+                Err("BESIDE goes only with KEEP-LATER, as any other restore replaces the later writes".into())
+            }
+            false => Ok(wish),
+        }
     }
 
     /// Sets the database of a `BEFORE-WRITE` key to the one that the caller has selected.
@@ -230,6 +242,7 @@ mod tests {
             pattern: Some(b"by".to_vec()),
             way: Some(Way::Transaction),
             until: None,
+            beside: None,
             force: false,
         };
         assert_eq!(
@@ -249,6 +262,9 @@ mod tests {
             ("UNDO ../x", "not the id"),
             ("CONFIRM ab MATCH x", "write RAFT.RESTORE"),
             ("BEFORE-FLUSH FORCE", "\"FORCE\" does not fit"),
+            ("BEFORE-FLUSH BESIDE a", "only with KEEP-LATER"),
+            ("BEFORE-FLUSH KEEP-LATER BESIDE {a}", "without braces"),
+            ("BEFORE-FLUSH KEEP-LATER BESIDE __raft_a", "without braces"),
             ("BEFORE-FLUSH MATCH", "write RAFT.RESTORE"),
             ("BEFORE-FLUSH BY SWAP BY transaction", "\"BY transaction\" does not fit"),
             ("BEFORE-FLUSH MATCH a MATCH b", "write RAFT.RESTORE"),

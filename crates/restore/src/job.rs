@@ -352,7 +352,10 @@ impl Job {
             past.cut.ok_or("that moment is of an earlier cluster with this id: leave KEEP-LATER out")?;
         self.report("The writes since the mistake are being read.");
         let mistake = Mistake::new(start, until, past.pattern.as_deref());
-        Ok((past, Some(KeepLater::begin(node, &local.backups, log, mistake, check)?.into())))
+        Ok((
+            past,
+            Some(KeepLater::begin(node, &local.backups, log, mistake, wish.beside.clone(), check)?.into()),
+        ))
     }
 
     fn prepare(&self, mut wish: Wish, local: &Local) -> Result<Prepared, String> {
@@ -490,7 +493,7 @@ impl Job {
         let scope = Scope::new(pattern.as_deref(), plan.way == Way::Swap);
         leader.step(&Step::Begin { id: &self.claim.id, scope, spares })?;
         if let Some(keep_later) = keep_later {
-            leader.step(&Step::KeepLater { is_flush: keep_later.borrow().mistake.changed.is_flush() })?;
+            keep_later.borrow().announce(&mut leader)?;
         }
         if let Some(log) = (plan.way == Way::Swap).then(|| OwnLog::open(&self.node).ok()).flatten() {
             filling

@@ -12,6 +12,7 @@
 //!
 //! `mistake.rs` interprets the entries, and `stage/later_writes.rs` is the leader's side.
 
+use crate::beside::{self, Prefix};
 use crate::files::SpoolFile;
 use crate::history::{self, CancelCheck, OwnLog};
 use crate::job::{Ask, Comparison, Restorer, UNREADABLE};
@@ -21,8 +22,8 @@ use crate::mistake::Mistake;
 use crate::ownership::Coverage;
 use crate::plan::{DELETE_BYTES, Keys};
 use crate::records::Record;
-use crate::stage::MISSING;
-use crate::step::{Scope, Step};
+use crate::stage::{MISSING, SAME};
+use crate::step::{MALFORMED, Scope, Step};
 use redisraft_frontend::keyspace::Cursor;
 use redisraft_frontend::keyspace::dump::{fingerprint, hash};
 use std::collections::{BTreeSet, HashSet};
@@ -31,6 +32,9 @@ use std::time::Duration;
 
 /// The log is read this often, so that no entry is purged before it has been read.
 pub const READ_PERIOD: Duration = Duration::from_secs(2);
+
+const BESIDE_ADVICE: &str =
+    "To get their former values too, such as the jobs of a queue, add BESIDE former: to your command.";
 
 pub struct KeepLater {
     node: Arc<Restorer>,
@@ -50,6 +54,9 @@ pub struct KeepLater {
     pub kept: KeySet,
     /// Counts the keys that stay because their database was flushed or swapped later. There may be too many to list.
     flushed_since: Keys,
+    beside: Option<Prefix>,
+    /// The names under which the former values of `kept` keys come back.
+    beside_names: KeySet,
 }
 
 impl KeepLater {
@@ -59,6 +66,7 @@ impl KeepLater {
         backups: &str,
         log: OwnLog,
         mistake: Mistake,
+        beside: Option<Prefix>,
         check: CancelCheck,
     ) -> Result<KeepLater, String> {
         let mut this = KeepLater {
@@ -74,6 +82,8 @@ impl KeepLater {
             outdated: KeySet::default(),
             kept: KeySet::default(),
             flushed_since: Keys::default(),
+            beside,
+            beside_names: KeySet::default(),
         };
         this.read(check)?;
         this.description = this.mistake.close()?;
@@ -120,11 +130,13 @@ impl KeepLater {
         ask: Ask,
     ) -> Result<(), String> {
         let (Mistake { changed, later, .. }, mut chosen, mut bytes) = (&self.mistake, Vec::new(), Vec::new());
+        let mut kept = Vec::new();
         for (record, memory) in batch.iter().filter(|(record, _)| changed.has(record.database, record.key)) {
             if later.has_database(record.database) {
                 self.flushed_since.add(record.database, record.key, 0, 0);
             } else if later.has(record.database, record.key) {
                 self.kept.insert(record.database, record.key)?;
+                kept.push((record, *memory));
             } else {
                 Record { value: &fingerprint(record.value), ..*record }.encode(&mut bytes);
                 chosen.push((record, *memory));
@@ -135,6 +147,7 @@ impl KeepLater {
         for ((record @ &Record { database, key, .. }, memory), verdict) in chosen.into_iter().zip(verdicts) {
             if changed.is_flush() && verdict != MISSING {
                 self.kept.insert(database, key)?;
+                kept.push((record, memory));
             } else if !record.is_absent() || verdict != MISSING {
                 record.encode(&mut bytes);
                 self.databases.insert(database);
@@ -147,6 +160,45 @@ impl KeepLater {
                     (false, _) => {} // `SCAN` may name a key twice
                 }
             }
+        }
+        file.write(&bytes)?;
+        self.add_beside(kept, (file, comparison), ask)
+    }
+
+    /// With `BESIDE`: writes and counts the records of `kept` keys, unless the dataset has their former values already.
+    /// The leader renames them, as it does with the records of keys that are written after the plan.
+    fn add_beside(
+        &mut self,
+        mut kept: Vec<(&Record, u64)>,
+        (file, comparison): (&mut SpoolFile, &mut Comparison),
+        ask: Ask,
+    ) -> Result<(), String> {
+        kept.retain(|(record, _)| !record.is_absent());
+        let Some(prefix) = self.beside.as_ref().filter(|_| !kept.is_empty()) else { return Ok(()) };
+        let (names, mut bytes) = (Vec::from_iter(kept.iter().map(|(it, _)| prefix.name(it.key))), Vec::new());
+        for ((record, _), name) in kept.iter().zip(&names) {
+            let value = &fingerprint(record.value);
+            [record.key, name]
+                .into_iter()
+                .for_each(|key| Record { key, value, ..**record }.encode(&mut bytes));
+        }
+        let verdicts = ask(&Step::Compare { records: &bytes })?;
+        bytes.clear();
+        for (((record, memory), name), verdicts) in kept.into_iter().zip(&names).zip(verdicts.as_chunks().0) {
+            let (&Record { database, key, .. }, &[_, of_name]) = (record, verdicts);
+            // `SCAN` may name a key twice.
+            if verdicts.contains(&SAME) || !self.recorded.insert((database, hash(key))) {
+                continue;
+            }
+            if of_name != MISSING || self.beside_names.contains(database, name) {
+                return Err(beside::taken(name));
+            }
+            record.encode(&mut bytes);
+            self.outdated.insert(database, key)?;
+            self.beside_names.insert(database, name)?;
+            self.databases.insert(database);
+            comparison.difference.databases.insert(database);
+            comparison.count(&Record { key: name, ..*record }, memory, MISSING);
         }
         file.write(&bytes)
     }
@@ -187,7 +239,8 @@ impl KeepLater {
             }
         }
         self.is_planned = true;
-        Ok(())
+        let is_restored = |(database, name): &(u32, &[u8])| self.recorded.contains(&(*database, hash(name)));
+        self.beside_names.iter().find(is_restored).map_or(Ok(()), |(_, name)| Err(beside::taken(name)))
     }
 
     /// The lines of the plan about the mistake and the keys that stay.
@@ -196,12 +249,33 @@ impl KeepLater {
         self.kept.iter().for_each(|(database, key)| kept.add(database, key, 0, 0));
         let listing = if kept.count > 0 { "; RAFT.RESTORE KEPT lists them" } else { "" };
         lines.push(kept.line("kept, because written since") + listing);
+        if self.beside.is_some() {
+            let mut names = Keys::default();
+            self.beside_names.iter().for_each(|(database, name)| names.add(database, name, 0, 0));
+            lines.push(names.line("their former values that are brought back beside them"));
+        } else if kept.count > 0 {
+            lines.push(BESIDE_ADVICE.into());
+        }
         if self.flushed_since.count > 0 {
             let keys = self.flushed_since.line("WARNING: not restored, because of a later flush or swap");
             lines.push(format!("{keys}. To take that back too, include it by UNTIL."));
         }
         lines.push("Keys that are written from now on are kept too.".into());
         lines
+    }
+
+    /// The steps that follow `Begin`.
+    pub fn announce(&self, leader: &mut Leader) -> Result<(), String> {
+        leader.step(&Step::KeepLater { is_flush: self.mistake.changed.is_flush() })?;
+        let Some(prefix) = &self.beside else { return Ok(()) };
+        leader.step(&Step::Beside { prefix: prefix.bytes() }).map(drop).map_err(|error| {
+            match String::from(error) {
+                reason if reason.contains(MALFORMED) => {
+                    "the leader's release has no BESIDE: upgrade that node".into()
+                }
+                reason => reason,
+            }
+        })
     }
 
     /// The last steps before the transaction (U11).

@@ -18,7 +18,8 @@
 //! * U3 The log gets one receipt that says "done", or one that says "abandoned" and then none that says "done".
 //! * U4 The transaction is sent only while this node records what undoes it.
 //!
-//! `keep_later.rs` undoes one mistake, and keeps the writes after it.
+//! `keep_later.rs` undoes one mistake, and keeps the writes after it. `beside.rs` names the former values of the keys
+//! that were written.
 //!
 //! `step.rs` has the requests to the leader, `auth.rs` says who may send them, and `ownership.rs` what they may do in a
 //! group. `gaps.rs` finds what a node lacks of the past. `platform.rs` has the clocks, threads and connections, which the
@@ -28,6 +29,7 @@
 #![forbid(unsafe_code)]
 
 pub mod auth;
+mod beside;
 mod command;
 pub mod deployment;
 mod expiry;

@@ -23,7 +23,7 @@ use redisraft_text::glob;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The start of the module's own keys, such as receipts and the map of slots.
-const OWN_PREFIX: &[u8] = b"__raft_";
+pub const OWN_PREFIX: &[u8] = b"__raft_";
 /// A plan names at most this many kinds of commands, and this many authors.
 const MAX_NAMED: usize = 8;
 /// The commands that move data from one key to another.

@@ -41,6 +41,8 @@ pub enum Step<'s> {
     /// Follows `Begin` for `KEEP-LATER`. The restore then changes only keys that have a record and were not written
     /// since.
     KeepLater { is_flush: bool },
+    /// May follow `KeepLater`. The record of a key that was written since is then restored under another name (U12).
+    Beside { prefix: &'s [u8] },
     /// The next bytes of the records. They are kept in memory, or written to the spare databases.
     Add(&'s [u8]),
     /// Adds fields with their records to the table of `RAFT.ONCE`.
@@ -120,6 +122,7 @@ impl<'s> Step<'s> {
                 ("NAMES", vec![decimal(database.into()), decimal(cursor), scope.encode()])
             }
             Step::KeepLater { is_flush } => ("KEEP-LATER", vec![decimal(is_flush.into())]),
+            Step::Beside { prefix } => ("BESIDE", vec![prefix.into()]),
             Step::Watch => ("WATCH", Vec::new()),
             Step::Keep { names } => ("KEEP", vec![names.into()]),
             Step::Add(bytes) => ("ADD", vec![bytes.into()]),
@@ -173,6 +176,7 @@ impl<'s> Step<'s> {
                 scope: Scope::decode(scope)?,
             },
             [b"KEEP-LATER", flag @ (b"0" | b"1")] => Step::KeepLater { is_flush: flag == b"1" },
+            [b"BESIDE", prefix] => Step::Beside { prefix },
             [b"WATCH"] => Step::Watch,
             [b"KEEP", names] => Step::Keep { names },
             [b"ADD", bytes] => Step::Add(bytes),

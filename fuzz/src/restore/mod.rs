@@ -9,7 +9,7 @@ use crate::memory::within;
 use redisraft_frontend::keyspace::Scan;
 use redisraft_frontend::keyspace::dump::{fingerprint, is_same, is_time_series, registers};
 use redisraft_model::records::timestamp::Timestamp;
-use redisraft_resp::{effects, parse_reply};
+use redisraft_resp::{effects, key_slot, parse_reply};
 use redisraft_restore::RestoreCommand;
 use redisraft_restore::fuzz::{LeaderInfo, Mistake, Moment, Moved, Receipt, Record, Search, Until};
 use redisraft_restore::given_time::GivenTime;
@@ -39,6 +39,15 @@ fn order(words: &[&[u8]]) {
                 pair[0].eq_ignore_ascii_case(b"match") && Some(pair[1]) == wish.pattern.as_deref()
             };
             assert!(wish.pattern.is_none() || words.windows(2).any(has_pattern));
+            for (prefix, key) in
+                wish.beside.iter().flat_map(|prefix| words.iter().map(move |key| (prefix, key)))
+            {
+                assert_eq!(
+                    key_slot(&prefix.name(key)),
+                    key_slot(key),
+                    "a former value is in the slot of its key"
+                );
+            }
         }
         Ok(RestoreCommand::Kept { .. }) => assert!(words.len() <= 2),
         Ok(_) => assert_eq!(words.len(), 1),
@@ -184,6 +193,7 @@ pub fn seeds() -> Seeds {
     ];
     let mut seeds = vec![
         ("plan", b"\x00TIME\t2026-12-23\t14:05Z\tMATCH\tk*\tBY\tSWAP".into()),
+        ("beside", b"\x00BEFORE-WRITE\ta}b\tKEEP-LATER\tBESIDE\tformer:".into()),
         ("undo", b"\x00UNDO\t0aF".into()),
         ("confirm", b"\x00CONFIRM\t0aF".into()),
         ("records", [&[2, 40], &encoded(&["0 k 0 v", "15 l 1798034700000 w"])[..]].concat()),

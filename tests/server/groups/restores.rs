@@ -96,6 +96,21 @@ fn keep_later_reverts_a_flush_in_the_slots_that_have_not_moved() {
 }
 
 #[test]
+fn former_values_come_back_in_the_slots_of_their_keys() {
+    let _serial = serial(seconds(300));
+    let all = start();
+    let keys = ["jobs", "a}b"];
+    keys.iter().for_each(|key| _ = all.order(0, &format!("LPUSH {key} former")));
+    all.order(0, "FLUSHALL");
+    keys.iter().for_each(|key| _ = all.order(0, &format!("LPUSH {key} later")));
+    restore(&all.groups[0], 0, "RAFT.RESTORE BEFORE-FLUSH KEEP-LATER BESIDE former:", &["beside them: 2"]);
+    for (key, pattern) in keys.into_iter().zip(["former:{jobs}", "former:*a}b"]) {
+        let name = all.order(0, &format!("KEYS {pattern}"));
+        assert_eq!(all.order(0, &format!("LMOVE {name} {key} LEFT RIGHT")), "former");
+    }
+}
+
+#[test]
 fn keep_later_does_not_revert_the_writes_of_a_slot_move() {
     let _serial = serial(seconds(300));
     let all = start();

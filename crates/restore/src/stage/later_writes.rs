@@ -5,15 +5,16 @@
 //! also compares the values.
 
 use super::{Dataset, Surplus, Value, put};
+use crate::beside::{self, Prefix};
 use crate::key_set::KeySet;
 use crate::plan::{MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use crate::records::Record;
 use crate::step::MALFORMED;
 use redisraft_frontend::keyspace::Cursor;
-use redisraft_frontend::keyspace::dump::{fingerprint, hash, registers};
+use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_same, registers};
 use redisraft_frontend::replay::modules::MODULE_TYPE;
 use redisraft_model::dataset::blessing;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// The fingerprint and the expiry of a key that exists. `PFCOUNT` changes neither.
 type Version = Option<([u8; 8], u64)>;
@@ -27,11 +28,21 @@ fn version(value: Option<Value>) -> Version {
     value.map(|(dump, expiry)| (read(&dump), expiry))
 }
 
+/// What a transaction changes.
+#[derive(Default)]
+pub struct Selection<'r> {
+    pub restored: Vec<Record<'r>>,
+    /// The records that are restored under these other names.
+    pub beside: Vec<(Vec<u8>, Record<'r>)>,
+    pub surplus: Surplus,
+}
+
 #[derive(Default)]
 pub struct LaterWrites {
     /// The mistake was a flush, which left no keys. So each key that exists was written since.
     is_flush: bool,
     pub is_watching: bool,
+    pub beside: Option<Prefix>,
     /// The written keys that the node running the restore has found in its log.
     pub logged: KeySet,
     /// The keys that have had a keyspace event.
@@ -77,16 +88,47 @@ impl LaterWrites {
         self.failure.clone().or((!self.is_watching).then(|| MALFORMED.into())).map_or(Ok(()), Err)
     }
 
-    /// For a transaction: the records to write, and the keys to delete.
+    /// With `BESIDE`: the names for the former values of kept keys (U12). A value that the key or that name has already
+    /// is left out. `is_restored` tells which keys the restore itself writes.
+    fn names_beside<'r>(
+        &self,
+        data: &impl Dataset,
+        former: impl Iterator<Item = Record<'r>>,
+        is_restored: impl Fn(u32, &[u8]) -> Result<bool, String>,
+    ) -> Result<Vec<(Vec<u8>, Record<'r>)>, String> {
+        let Some(prefix) = &self.beside else { return Ok(Vec::new()) };
+        let (mut named, mut keys, mut names) = (Vec::new(), HashSet::new(), HashSet::new());
+        for record in former.filter(|it| !it.is_absent() && keys.insert((it.database, it.key))) {
+            let (database, name) = (record.database, prefix.name(record.key));
+            let values = [data.value(database, record.key)?, data.value(database, &name)?];
+            if values.iter().flatten().any(|(dump, at)| *at == record.expiry && is_same(dump, record.value)) {
+                continue;
+            }
+            if values[1].is_some() || is_restored(database, &name)? || !names.insert((database, name.clone()))
+            {
+                return Err(beside::taken(&name));
+            }
+            named.push((name, record));
+        }
+        Ok(named)
+    }
+
+    /// What the summary says after the number of keys that were brought back.
+    pub fn mention(&self, beside: usize) -> String {
+        self.beside.as_ref().map_or(String::new(), |_| format!(" ({beside} of them beside a kept key)"))
+    }
+
+    /// Decides what a transaction does with each record.
     pub fn select<'r>(
         &mut self,
         data: &impl Dataset,
         records: &[Record<'r>],
-    ) -> Result<(Vec<Record<'r>>, Surplus), String> {
+    ) -> Result<Selection<'r>, String> {
         self.check()?;
-        let (mut selected, mut surplus) = (Vec::new(), Surplus::new());
+        let (mut selection, mut former) = (Selection::default(), Vec::new());
         for (at, record @ &Record { database, key, .. }) in records.iter().enumerate() {
             if self.logged.contains(database, key) {
+                former.push(*record);
                 continue;
             }
             // A key that has vanished without such an event was evicted, or has expired before `WATCH`.
@@ -94,22 +136,27 @@ impl LaterWrites {
             let has_changed = now.is_some() && self.versions.get(at) != Some(&now);
             if has_changed || self.notified.contains(database, key) {
                 self.kept.insert(database, key)?;
+                former.push(*record);
             } else if !record.is_absent() {
-                selected.push(*record);
+                selection.restored.push(*record);
             } else if now.is_some() {
-                surplus.entry(database).or_default().insert(key.into());
+                selection.surplus.entry(database).or_default().insert(key.into());
             }
         }
-        Ok((selected, surplus))
+        let recorded = records.iter().filter(|_| self.beside.is_some()).map(|it| (it.database, it.key));
+        let recorded: HashSet<_> = recorded.collect();
+        let is_restored = |database, name: &[u8]| Ok(recorded.contains(&(database, name)));
+        selection.beside = self.names_beside(data, former.into_iter(), is_restored)?;
+        Ok(selection)
     }
 
     /// For a swap: gives the written keys their present state in the spare databases. Returns how many keys of the past
-    /// are left there.
+    /// are left there, and how many of those have other names.
     pub fn carry_over(
         &mut self,
         data: &mut impl Dataset,
         spares: &BTreeMap<u32, u32>,
-    ) -> Result<u64, String> {
+    ) -> Result<(u64, usize), String> {
         self.check()?;
         let (mut present, mut bytes) = (Vec::new(), 0);
         for &database in spares.keys() {
@@ -129,22 +176,35 @@ impl LaterWrites {
                 }
             }
         }
+        let mut former = Vec::new();
         let existing = present.iter().map(|(database, key, ..)| (*database, &key[..]));
         for (database, key) in self.logged.iter().chain(self.notified.iter()).chain(existing) {
             let Some(&spare) = spares.get(&database) else { continue };
-            if data.value(spare, key)?.is_some() {
+            if let Some(value) = data.value(spare, key)? {
+                former.extend(self.beside.is_some().then_some((database, key, value)));
                 data.delete(spare, &[key]);
                 if !self.logged.contains(database, key) {
                     self.kept.insert(database, key)?;
                 }
             }
         }
+        let former = former.iter().map(|(database, key, (value, expiry))| Record {
+            database: *database,
+            key,
+            expiry: *expiry,
+            value,
+        });
+        let is_restored = |database, name: &[u8]| Ok(data.value(spares[&database], name)?.is_some());
+        let beside = self.names_beside(data, former, is_restored)?;
+        for (name, Record { database, expiry, value, .. }) in &beside {
+            put(data, spares[database], name, value, *expiry)?;
+        }
         let sizes = data.sizes();
         for (database, key, dump, expiry) in &present {
             put(data, spares[database], key, dump, *expiry)?;
         }
         // One key of each spare database is its seal.
-        Ok(spares.values().map(|spare| sizes[*spare as usize].saturating_sub(1)).sum())
+        Ok((spares.values().map(|spare| sizes[*spare as usize].saturating_sub(1)).sum(), beside.len()))
     }
 
     /// The part of the reply after the summary: the first page of the kept keys that the restoring node does not know

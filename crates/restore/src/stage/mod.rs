@@ -10,13 +10,14 @@ mod watch;
 pub use dataset::{Dataset, Value};
 pub use watch::{Watch, Written};
 
+use crate::beside::Prefix;
 use crate::ownership::{self, MAP_DATABASE, Moved, ONLY_FIRST_DATABASE, is_in};
 use crate::plan::{DELETE_BYTES, LeaderInfo, MAX_HELD_BYTES, MAX_TRANSACTION_BYTES, RESTORE_BYTES};
 use crate::receipt::Receipt;
 use crate::records::{Record, SHOWN_BYTES};
 use crate::retries::remember;
 use crate::step::{MALFORMED, Scope, Step};
-use later_writes::LaterWrites;
+use later_writes::{LaterWrites, Selection};
 use redisraft_frontend::keyspace::dump::{fingerprint, hash, is_same};
 use redisraft_frontend::keyspace::{Cursor, EvictionGuard};
 use redisraft_frontend::once;
@@ -125,7 +126,7 @@ impl Stage {
             Step::Add(bytes) => {
                 self.go_on(data, caller, |begun, data| begun.add(data, bytes).map(|()| Vec::new()))
             }
-            Step::KeepLater { .. } | Step::Watch | Step::Keep { .. } => {
+            Step::KeepLater { .. } | Step::Beside { .. } | Step::Watch | Step::Keep { .. } => {
                 self.go_on(data, caller, |begun, _| begun.keep_later(step).map(|()| Vec::new()))
             }
             Step::Remember { database, ref records } => self.go_on(data, caller, |_, data| {
@@ -353,6 +354,7 @@ impl Begun {
             {
                 self.later = Some(LaterWrites::new(is_flush))
             }
+            (Step::Beside { prefix }, Some(later)) => later.beside = Some(Prefix::parse(prefix)?),
             (Step::Watch, Some(later)) => later.is_watching = true,
             (Step::Keep { names }, Some(later)) => later.logged.insert_records(names)?,
             _ => return Err(MALFORMED.into()),
@@ -430,24 +432,25 @@ impl Begun {
                 functions,
             )?,
             (Some(later), true) => {
-                let restored = later.carry_over(data, &self.spares)?;
+                let (restored, beside) = later.carry_over(data, &self.spares)?;
+                let beside = later.mention(beside);
                 // The databases that the mistake has left alone must not be flushed.
                 leader_info.sizes.retain(|database, _| self.spares.values().any(|spare| spare == database));
                 self.swap(data, &leader_info, &[])?;
-                format!("0 keys deleted, 0 overwritten, {restored} brought back")
+                format!("0 keys deleted, 0 overwritten, {restored} brought back{beside}")
             }
             (Some(later), false) => {
-                let (records, surplus) = later.select(data, &records)?;
+                let Selection { mut restored, beside, surplus } = later.select(data, &records)?;
+                restored.extend(beside.iter().map(|(name, record)| Record { key: name, ..*record }));
                 leader_info.sizes.clear(); // so no database is searched for further keys to delete
-                rewrite(data, &leader_info, &records, surplus, (None, left_out), &[])?
+                rewrite(data, &leader_info, &restored, surplus, (None, left_out), &[])?
+                    + &later.mention(beside.len())
             }
         };
-        data.log_receipt(&Receipt {
-            id: self.id.clone(),
-            is_done: true,
-            pattern: self.pattern.clone(),
-            spared,
-        });
+        // An undo is limited to the receipt's pattern, which the names of `BESIDE` need not match.
+        let pattern =
+            self.pattern.clone().filter(|_| self.later.as_ref().is_none_or(|it| it.beside.is_none()));
+        data.log_receipt(&Receipt { id: self.id.clone(), is_done: true, pattern, spared });
         log::warn!("restore {} is executed: {summary}", self.id);
         Ok([summary.into_bytes(), self.later.as_ref().map_or(Vec::new(), LaterWrites::report)].concat())
     }
