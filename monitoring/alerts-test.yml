@@ -409,3 +409,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftNodeCannotServe"}', value: 1}
           - {labels: '{alertname="RaftRestartAtRisk"}', value: 1}
+  - name: gateways that are restarted and upgraded, and then three that are left in trouble
+    interval: 1m
+    input_series:
+      - {series: 'redis_up{job="redis-raft", instance="a"}', values: 1x90}
+      - {series: 'redis_up{job="redis-raft", instance="b"}', values: 1x90}
+      - {series: 'redis_cluster_raft_gateway_missing_10_0_0_1_6390{job="redis-raft", instance="a"}', values: 1x2 stale _x37 1x50}
+      - {series: 'redis_cluster_raft_gateway_missing_10_0_0_1_6390{job="redis-raft", instance="b"}', values: _x41 1x50}
+      - {series: 'redis_cluster_raft_gateway_missing_10_0_0_2_6390{job="redis-raft", instance="b"}', values: _x41 1x50}
+      - {series: 'redis_cluster_raft_gateway_refused_10_0_0_2{job="redis-raft", instance="b"}', values: 1 stale _x39 1x50}
+      - {series: 'redis_cluster_raft_gateway_outdated_10_0_0_3_6390{job="redis-raft", instance="a"}', values: 1x20 stale _x19 1x50}
+    promql_expr_test:
+      - *quiet
+      - <<: *firing
+        expr: 'count by (alertname, gateway) (ALERTS{alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="RaftGatewayMissing", gateway="10_0_0_1_6390"}', value: 1}
+          - {labels: '{alertname="RaftGatewayMissing", gateway="10_0_0_2_6390"}', value: 1}
+          - {labels: '{alertname="RaftGatewayRefused", gateway="10_0_0_2"}', value: 1}
+          - {labels: '{alertname="RaftGatewayOutdated", gateway="10_0_0_3_6390"}', value: 1}

@@ -41,7 +41,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             listeners::look(ctx, state.serving);
             state.serving.gateway.iter().for_each(|subscribers| subscribers.look());
             description::compare(ctx, state.serving);
-            registry::look(state.serving);
+            registry::look(ctx, state.serving);
             state.serving.forwarding.nodes.unpark_unblocked(&mut forwarding::host(state.serving));
             health::watch_cluster(&state.views);
             state.admin.second_cluster.look(ctx, state.admin);

@@ -255,6 +255,7 @@ fn rotation_after_an_upgrade_shuts_out_only_the_gateways_of_the_former_release()
     replace_secret_by_a_removal(&mut cluster);
     goes_on("removed-again");
     crate::gateway::wait_health(&old, "upgrade this gateway");
+    assert_eq!(cluster.field(0, "raft_gateways_refused"), "127.0.0.1");
     assert!(
         !status(&cluster).contains("RAFT.ROTATE_SECRET") && cluster.field(0, "raft_trusts_gateways") == "no"
     );

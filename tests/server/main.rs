@@ -45,6 +45,7 @@ mod gate;
 mod gateway;
 mod gateway_logins;
 mod gateway_readiness;
+mod gateway_roster;
 mod gateway_settings;
 mod gateway_writes;
 mod given_dumps;

@@ -209,6 +209,34 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The node would refuse clients, as at maxclients, and is given no leadership. RAFT.STATUS says why.
+      # The exporter makes no labels, so the address of a gateway is the end of a metric's name.
+      - alert: RaftGatewayMissing
+        expr: >-
+          max by (job, gateway) (
+          label_replace({__name__=~".+_cluster_raft_gateway_missing_.+"}, "gateway", "$1", "__name__", ".+_missing_(.+)")
+          and on (job, instance) redis_up{job=~"redis-raft.*"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The gateway no longer reports to the leader. Start it, or ask it for RAFT.HEALTH.
+      - alert: RaftGatewayRefused
+        expr: >-
+          max by (job, gateway) (
+          label_replace({__name__=~".+_cluster_raft_gateway_refused_.+"}, "gateway", "$1", "__name__", ".+_refused_(.+)")
+          and on (job, instance) redis_up{job=~"redis-raft.*"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The members refuse the login or the release of a gateway on this host. Ask it for RAFT.HEALTH.
+      - alert: RaftGatewayOutdated
+        expr: >-
+          max by (job, gateway) (
+          label_replace({__name__=~".+_cluster_raft_gateway_outdated_.+"}, "gateway", "$1", "__name__", ".+_outdated_(.+)")
+          and on (job, instance) redis_up{job=~"redis-raft.*"})
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The gateway runs an older module or server than a member. Upgrade it, and restart it.
       - alert: RaftDuplicateId
         expr: redis_cluster_raft_duplicate_id == 1
         for: 1m

@@ -25,11 +25,15 @@ spec:
 {{- $rules := $.Files.Get "monitoring/alerts.yml" | fromYaml }}
 {{- $series := printf "${1}{job=%q}" (include "raft.job" $) }}
 {{- range $group := $rules.groups }}
+{{- $kept := list }}
 {{- range $group.rules }}
 {{- $expr := .expr | replace "{job=~\"redis-raft.*\"}" "" }}
 {{- $_ := set . "expr" (regexReplaceAll "\\b(redis_\\w+|up)\\b" $expr $series | replace "}{" ",") }}
 {{- $_ := set .labels "namespace" $.Release.Namespace }}
+{{- /* A gateway in a pod leaves with that pod, and has a probe of its own. */}}
+{{- if ne .alert "RaftGatewayMissing" }}{{ $kept = append $kept . }}{{ end }}
 {{- end }}
+{{- $_ := set $group "rules" $kept }}
 {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1

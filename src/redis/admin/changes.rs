@@ -54,11 +54,15 @@ pub fn changes_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done
 }
 
 pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
+    let refuse = |error: &str| {
+        state.serving.reports.note_refused_gateway(ctx.client_id());
+        ctx.reply_error(error)
+    };
     // Only a client's first call is checked here. Later calls are checked when they are answered.
     if !state.serving.readers.has_called(ctx.client_id())
         && let Some(refusal) = refusal_of_tap(ctx)
     {
-        return ctx.reply_error(&refusal);
+        return refuse(&refusal);
     }
     let mut arguments = Vec::from_iter(words[1..].iter().map(|word| word.bytes()));
     if let Some(presented) = arguments.last().and_then(|word| Presented::decode(word)) {
@@ -72,7 +76,7 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
     match tap::Question::decode(&arguments) {
         // A server without a node gives its usual answer, and `send_response` sends no other.
         Some(question) => match tickets::with_audience(ctx, state, |it, member| it.ask(member, question)) {
-            Some(Err(error)) => ctx.reply_error(error),
+            Some(Err(error)) => refuse(error),
             asked => {
                 let question =
                     asked.and_then(Result::ok).unwrap_or(tap::Question { confirms: true, ..question });
@@ -80,7 +84,7 @@ pub fn tap_command(ctx: &Ctx, state: &'static Admin, words: &[&Str]) -> Done {
             }
         },
         // That is the length of a question of release 0.4.
-        None if arguments.len() == 7 => ctx.reply_error(&format!("ERR {}", redisraft_net::TOO_OLD)),
+        None if arguments.len() == 7 => refuse(&format!("ERR {}", redisraft_net::TOO_OLD)),
         None => ctx.reply_error("ERR RAFT.TAP is for gateways: programs read the log by RAFT.CHANGES"),
     }
 }

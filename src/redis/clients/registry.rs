@@ -11,6 +11,7 @@ use crate::redis::sys::internals::{sender, symbols};
 use crate::redis::sys::output::{self, Unread};
 use redisraft_frontend::dispatch::routing::leader_elsewhere;
 use redisraft_frontend::gate::{Gate, Shows};
+use redisraft_frontend::gateways::roster::{Roll, Roster};
 use redisraft_frontend::registry::{
     Change, Coverage, Effect, Host, Kind, Leader, NOT_LEADING, Outcome, Query, Registry, Reporter, Request,
     Role, Sender, Subscription, Subscriptions, View, line_elsewhere, named_lines,
@@ -55,12 +56,24 @@ pub struct Reports {
     /// The reporter is advanced at the end of this turn.
     is_due: Cell<bool>,
     registry: RefCell<Registry>,
+    roster: RefCell<Roster>,
     reviewed_us: Cell<u64>,
 }
 
 impl Reports {
     pub fn new(server: Option<Server>) -> Reports {
         Reports { server, is_due: Cell::new(true), ..Reports::default() }
+    }
+
+    pub fn gateways(&self) -> Roll {
+        self.roster.borrow().roll(env!("CARGO_PKG_VERSION"), self.server, clock::now_us())
+    }
+
+    /// Notes that the module refuses `RAFT.TAP` to this client.
+    pub fn note_refused_gateway(&self, client: u64) {
+        if let Some(host) = api::host_of(client).filter(|host| !host.is_empty()) {
+            self.roster.borrow_mut().note_refusal(&host, clock::now_us());
+        }
     }
 
     pub fn leader_changed(&self) {
@@ -270,7 +283,7 @@ pub fn end_turn(state: &Serving) {
 }
 
 /// Called from the server's cron.
-pub fn look(state: &Serving) {
+pub fn look(ctx: &Ctx, state: &Serving) {
     let (reports, now_us) = (&state.reports, clock::now_us());
     reports.is_due.set(true);
     if now_us < reports.reviewed_us.get() + REVIEW_US {
@@ -281,6 +294,12 @@ pub fn look(state: &Serving) {
     silent.into_iter().for_each(output::cut_off);
     let gateways = state.gate.leads().then(|| reports.registry.borrow().gateways());
     state.bridge.findings.set_gateways(gateways.unwrap_or_default());
+    let status = state.bridge.status();
+    reports.roster.borrow_mut().review(status.leader().map(|it| &*it.reported.gateways), now_us);
+    let misses_any = reports.roster.borrow().misses_any();
+    if misses_any && let Ok(log) = ctx.call(&["ACL", "LOG"]) {
+        reports.roster.borrow_mut().read_acl_log(&log.to_reply(), now_us);
+    }
 }
 
 /// `RAFT.FORWARD <VERB> ..` of another server. With `raft.follower-proxy yes` a member may act as any user, so these

@@ -55,6 +55,7 @@ pub fn all(views: &Views) -> Vec<Field> {
     fields.extend(info::of_slot_rules(&state.slots.checker));
     fields.extend(state.slots.map().iter().flat_map(|map| info::of_group(map, &status)));
     fields.extend(info::of_latency(&status, &state.bridge.meters));
+    fields.extend(info::of_gateways(&state.reports.gateways()));
     fields
 }
 

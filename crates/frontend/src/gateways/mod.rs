@@ -8,6 +8,7 @@ pub mod logins;
 pub mod member_settings;
 pub mod notified;
 pub mod recorder;
+pub mod roster;
 pub mod tickets;
 
 use crate::command_table::{Class, Known, Step};

@@ -5,6 +5,7 @@ use super::Field;
 use crate::status::latency::diagnosis::Cause;
 use redisraft_model::cluster::topology::is_healthy;
 use redisraft_model::status::{Role, State, Status};
+use std::collections::BTreeSet;
 
 /// Fields that hold a text while something is wrong. Their twins are 1 then.
 const TROUBLES: [&str; 12] = [
@@ -42,6 +43,14 @@ pub fn lines(fields: &[Field], status: &Status) -> String {
                 }
                 add(&format!("{name}_trouble"), number("trouble", &member.trouble));
                 add(&format!("{name}_differs"), Some((!member.differs.is_empty()).into()));
+            }
+            // The exporter makes no labels, so each address becomes a part of a name.
+            None if let Some(state) = name.strip_prefix("gateways_") => {
+                let plain =
+                    |address: &str| address.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+                let addresses: BTreeSet<_> = value.split_terminator(',').map(plain).collect();
+                add(name, Some(addresses.len() as i128));
+                addresses.iter().for_each(|address| add(&format!("gateway_{state}_{address}"), Some(1)));
             }
             None => add(name, number(name, value)),
         }

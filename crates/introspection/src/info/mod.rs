@@ -5,6 +5,7 @@ pub mod metrics;
 use crate::health::without_keys;
 use crate::status::Overview;
 use crate::status::latency::diagnosis::{self, Impact};
+use redisraft_frontend::gateways::roster::Roll;
 use redisraft_frontend::slots::check::Checker;
 use redisraft_frontend::slots::rules::Breach;
 use redisraft_frontend::slots::{Map, MoveState};
@@ -134,6 +135,16 @@ pub fn of_server(degraded: &[&str], refused: &[String]) -> Vec<Field> {
     let mut fields = Fields::default();
     fields.add("server_degraded", degraded.join(","));
     fields.add("server_refused_commands", refused.join(","));
+    fields.0
+}
+
+/// What a member knows of the gateways.
+pub fn of_gateways(roll: &Roll) -> Vec<Field> {
+    let mut fields = Fields::default();
+    fields.add("gateways", roll.count);
+    fields.add("gateways_missing", roll.missing.join(","));
+    fields.add("gateways_refused", roll.refused.join(","));
+    fields.add("gateways_outdated", roll.outdated.join(","));
     fields.0
 }
 

@@ -86,7 +86,7 @@ impl FromStr for Server {
 }
 
 /// Parses `8.0.2`. A suffix, as in `8.0.0-rc1`, is ignored.
-fn version(text: &str) -> Option<[u32; 3]> {
+pub fn version(text: &str) -> Option<[u32; 3]> {
     let mut numbers = text.trim_end().splitn(3, '.');
     let (major, minor, patch) = (numbers.next()?, numbers.next()?, numbers.next()?);
     let patch = patch.split(|letter: char| !letter.is_ascii_digit()).next()?;
