@@ -19,7 +19,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("RAFT.CLUSTER INIT [id] FORCE", "Do so even if there is data that the server has not loaded."),
     ("RAFT.CLUSTER INIT [id] TAKEOVER", "Do so in the place of the master that this server copies."),
     (
-        "RAFT.CLUSTER INIT [id] FROM path [TIME time|ENTRY index|POINT name] [NOUSERS] [FORCE]",
+        "RAFT.CLUSTER INIT [id] FROM path [TIME time|ENTRY index|POINT name] [NOUSERS|OWNLOGIN] [FORCE]",
         "Do so with the data and users in the backups of a lost cluster.",
     ),
     (

@@ -15,7 +15,7 @@ use redisraft_model::bridge::Restored;
 use redisraft_model::records::restore_point::{LEFT_OUT, PointName, RestorePoint};
 use redisraft_model::settings::Settings;
 use redisraft_model::shared_config::roles;
-use redisraft_model::shared_config::{Change, State, rules};
+use redisraft_model::shared_config::{Change, State, User, UsersAndSettings, rules};
 use redisraft_storage::log::Kind;
 use redisraft_storage::log::disk::{Disk, FileHandle, Mode, SystemDisk};
 use redisraft_storage::snapshot::GivenDump;
@@ -26,8 +26,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "write RAFT.CLUSTER INIT [id] FROM path [TIME time | ENTRY index | POINT name [GROUP name | \
-                     SLOTS from-to]] [NOUSERS] [FORCE]";
-const OPTIONS: [&str; 6] = ["time", "entry", "point", "lossless", "nousers", "force"];
+                     SLOTS from-to]] [NOUSERS | OWNLOGIN] [FORCE]";
+const OPTIONS: [&str; 7] = ["time", "entry", "point", "lossless", "nousers", "ownlogin", "force"];
 /// A reply names at most this many directories, or damaged files.
 const MAX_CHOICES: usize = 8;
 
@@ -52,6 +52,8 @@ pub struct InitFrom {
     /// operator has named the point.
     pub is_lossless: bool,
     pub restores_users: bool,
+    /// The user `raft.cluster-user` gets all rights and this node's password, in place of what the backups have.
+    pub keeps_login: bool,
     pub force: bool,
 }
 
@@ -73,6 +75,7 @@ impl InitFrom {
             portion,
             is_lossless: false,
             restores_users: true,
+            keeps_login: false,
             force: false,
         };
         // Each option extends to the next option, so that a time needs no quotes.
@@ -81,7 +84,8 @@ impl InitFrom {
             match (option[0].to_ascii_lowercase().as_str(), option.len(), from.moment) {
                 ("force", 1, _) => from.force = true,
                 ("lossless", 1, _) if from.portion.is_some() => from.is_lossless = true,
-                ("nousers", 1, _) => from.restores_users = false,
+                ("nousers", 1, _) if !from.keeps_login => from.restores_users = false,
+                ("ownlogin", 1, _) if from.restores_users => from.keeps_login = true,
                 ("time", 2.., None) => {
                     let given =
                         GivenTime::parse(&value).map_err(|why| format!("'{}': {why}", echo(&value)))?;
@@ -135,9 +139,15 @@ impl Request {
             }
             _ => self.whole_cluster(&path, node, observer)?,
         };
-        let settings = Some(&mut shared).filter(|shared| shared.is_on() && self.from.restores_users);
+        // The other groups would take the changed login over, and lose their own.
+        let is_of_others = self.from.keeps_login && shared.deployment.is_some();
+        let restores_users = self.from.restores_users && !is_of_others;
+        let login = (self.from.keeps_login && restores_users && shared.is_on())
+            .then(|| keep_login(&mut shared, &self.settings))
+            .transpose()?;
+        let settings = Some(&mut shared).filter(|shared| shared.is_on() && restores_users);
         let memory = maxmemory::fit(dump.footprint, &self.memory, settings, self.from.force)?;
-        let (config, users) = match (shared.is_on(), self.from.restores_users) {
+        let (config, users) = match (shared.is_on(), restores_users) {
             (true, true) => (
                 shared.encode(),
                 format!(
@@ -145,11 +155,15 @@ impl Request {
                     shared.users.keys().filter(|name| roles::role_of(name).is_none()).count()
                 ),
             ),
+            (true, false) if is_of_others => (
+                Vec::new(),
+                "those of this node, with its settings, as the backups are those of a group".into(),
+            ),
             (true, false) => (Vec::new(), "those of this node".into()),
             (false, _) => (Vec::new(), "those of this node, as the backups have none".into()),
         };
         lines.extend([format!("keys: {}", dump.keys), format!("users: {users}")]);
-        lines.extend(memory);
+        lines.extend(login.into_iter().chain(memory));
         if self.from.portion.is_some() {
             lines.push("This cluster serves no key until RAFT.GROUP FORM.".into());
         } else if dump.is_of_group {
@@ -182,11 +196,24 @@ impl Request {
     }
 
     pub(super) fn check_users(&self, shared: &State) -> Result<(), String> {
-        match shared.is_on() && self.from.restores_users && !self.from.force {
+        match shared.is_on() && self.from.restores_users && !self.from.keeps_login && !self.from.force {
             true => check_login(shared, &self.settings),
             false => Ok(()),
         }
     }
+}
+
+/// Replaces the user as which a node with these `settings` logs in. Returns the line that says so.
+fn keep_login(shared: &mut State, settings: &Settings) -> Result<String, String> {
+    let (name, password) =
+        settings.credentials()?.ok_or("OWNLOGIN needs a raft.cluster-password on this node")?;
+    let password = rules::of_password(password.as_bytes());
+    let rules = [b"on", &password[..], b"~*", b"&*", b"+@all"].map(<[u8]>::to_vec).into();
+    let born = shared.users.get(name.as_bytes()).map_or(shared.version, |user| user.born);
+    let users = [(name.as_bytes().to_vec(), Some(User { born, rules }))].into();
+    let items = UsersAndSettings { users, ..UsersAndSettings::default() };
+    shared.apply(&Change { version: shared.version, items, ..Change::default() });
+    Ok(format!("The user '{}' has all rights, and only this node's password.", echo(&name)))
 }
 
 /// Checks that nodes with these `settings` can log in at a cluster with the `shared` users.
@@ -201,7 +228,8 @@ fn check_login(shared: &State, settings: &Settings) -> Result<(), String> {
     Err(format!(
         "the users in the backups do not let '{}' log in with this node's raft.cluster-password, so no node could \
          join, and you might be locked out. Give all new nodes the last raft.cluster-user and raft.cluster-password \
-         of the backups. Or add NOUSERS to keep this node's users, or FORCE to restore the users anyway",
+         of the backups. Or add OWNLOGIN to replace that user, NOUSERS to keep this node's users, or FORCE to \
+         restore the users anyway",
         echo(&name)
     ))
 }
