@@ -9,8 +9,8 @@ readonly FILE='(backup-[0-9]{8}T[0-9]{6}Z-[0-9]+\.rdb|log-[0-9]+-[0-9a-f]+\.entr
 
 # Runs rclone with few retries, because the callers retry by themselves and report each failure.
 store() {
-    rclone --config /etc/rclone/rclone.conf --cache-dir /tmp --retries 1 --low-level-retries 3 --contimeout 20s \
-        --timeout 2m "$@"
+    rclone --config "${COPY_CONFIG:-/etc/rclone/rclone.conf}" --cache-dir /tmp --retries 1 --low-level-retries 3 \
+        --contimeout 20s --timeout 2m "$@"
 }
 
 # list_store REMOTE [OPTION..]: prints `PATH SIZE` for each dump, file of entries and restore point, sorted. rclone

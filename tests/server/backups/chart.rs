@@ -51,6 +51,7 @@ impl Release {
         let (home, pod) = (self.0.path().display(), self.path(&number.to_string()));
         ["run", "data", "backups"].iter().for_each(|name| fs::create_dir_all(pod.join(name)).unwrap());
         let script = (chart_script("lib.sh") + &script.replace(". /raft/lib.sh", ""))
+            .replace("\"${COPY_LIBRARY:-/raft/store.sh}\"", "/raft/store.sh")
             .replace(". /raft/store.sh", &chart_script("store.sh"))
             .replace("/tmp/copier", &format!("{}/copier", pod.display()))
             .replace("/etc/rclone", &format!("{home}/etc/rclone"))
