@@ -81,6 +81,14 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
         None => service.start()?,
     }
     drop(lock);
+    // The new seeds may lead to a restored cluster, and a gateway serves only one cluster in its life.
+    let has_met_another = || {
+        let mut own = wanted.administer(layout).map_err(failed)?;
+        if is_usable(&mut own) { own.call(&["RAFT.HEALTH"]).map(|_| false).map_err(failed) } else { Ok(true) }
+    };
+    if own.is_some() && service.wait_until(arguments.start.timeout, has_met_another)? {
+        layout.has_systemd().then(|| service.start()).ok_or_else(|| needs_restart(layout))??;
+    }
     service.wait_until(arguments.start.timeout, || {
         // Only the gateway's own user is told why it finds no node.
         wanted.administer(layout).and_then(|mut own| own.call(&["RAFT.HEALTH"])).map_err(failed)?;
