@@ -101,6 +101,12 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// On a node: set up Debian's prometheus-redis-exporter, with TLS and a user that can read no key
+    Monitor {
+        /// Show what would be done, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Try whether a server's program works with the module, in a temporary cluster on this machine
     CheckServer(CheckArguments),
     /// Print the completions for a shell

@@ -59,6 +59,7 @@ fn run(line: &CommandLine) -> Result<()> {
         Command::Stop(arguments) => commands::stop::run(&layout()?, arguments),
         Command::Recover(arguments) => commands::recover::run(&layout()?, arguments),
         Command::Reset { yes } => commands::reset::run(&layout()?, *yes),
+        Command::Monitor { dry_run } => commands::monitor::run(&layout()?, *dry_run),
         Command::CheckServer(arguments) => commands::check_server::run(arguments),
         Command::Completions { shell } => {
             // Into memory first: the generator panics where it cannot write.

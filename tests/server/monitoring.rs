@@ -94,7 +94,7 @@ fn rights_after(text: &str, start: &str) -> Vec<String> {
     rules.take_while(|rule| rule.starts_with(['+', '~', '&', '%'])).map(String::from).collect()
 }
 
-fn rights_in_the_manual() -> Vec<String> {
+pub fn rights_in_the_manual() -> Vec<String> {
     rights_after(&block("monitoring.md", "ACL SETUSER"), "exporter on '>PASSWORD'")
 }
 

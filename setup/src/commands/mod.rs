@@ -5,6 +5,7 @@ pub mod client;
 pub mod gateway;
 pub mod init;
 pub mod join;
+pub mod monitor;
 pub mod password;
 pub mod recover;
 pub mod remove;

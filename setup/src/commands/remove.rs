@@ -5,8 +5,8 @@
 use std::time::{Duration, Instant};
 
 use super::admin::{Admin, View};
-use super::password;
 use super::upkeep::{self, OWN_PASSWORD, Upkeep};
+use super::{monitor, password};
 use crate::address::{self, Address};
 use crate::cli::TOKENS_PAGE;
 use crate::connection::Failure;
@@ -148,6 +148,7 @@ pub fn shut_out(upkeep: &mut Upkeep, records: &[String], spared: Option<&str>) -
         for token in ledger.records(TOKEN).filter(|it| is_known(it) && Some(it.id()) != spared) {
             admin.delete(token.name)?;
         }
+        ledger.user(&monitor::user_of(node.id())).map(|exporter| admin.delete(exporter.name)).transpose()?;
         // Without its public key, nobody seals anything for it.
         let kept = ["cluster", "address", "own"].map(|name| node.value(name).map(|value| field(name, value)));
         admin.set(

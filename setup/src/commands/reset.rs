@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::bring_up::Start;
+use super::monitor;
 use crate::files::config::edited;
 use crate::files::node;
 use crate::files::plan::{Access, Plan};
@@ -120,6 +121,7 @@ fn node_files(layout: &Layout) -> Vec<PathBuf> {
     let mut paths = Vec::from_iter(layout.directory.is_none().then(|| layout.drop_in()));
     paths.extend([layout.own_config()].into_iter().filter(|own| *own != layout.plain_config));
     paths.extend(entries(&layout.keys, |name| !name.starts_with("gateway")));
+    paths.extend(monitor::drop_in(layout));
     paths.push(layout.node_config.clone());
     paths.retain(|path| path.exists());
     paths
@@ -133,6 +135,7 @@ fn gateway_files(layout: &Layout) -> Vec<PathBuf> {
 
 fn delete_node_files(layout: &Layout) -> Result<()> {
     restore_plain_config(layout)?;
+    monitor::stop(layout)?;
     node_files(layout).iter().try_for_each(|path| delete(path))?;
     if layout.has_systemd() {
         systemctl(&["daemon-reload"])?;

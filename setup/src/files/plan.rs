@@ -19,6 +19,8 @@ pub enum Access {
     /// It belongs to the server, like Debian's configuration.
     ServerOwns,
     Administrator,
+    /// The group of this name and id may read it.
+    Group(&'static str, u32),
     /// An existing file keeps its owner and mode.
     Unchanged,
 }
@@ -97,6 +99,7 @@ impl<'a> Plan<'a> {
             let owner = owner.map(|(user, group)| format!("{}:{}, ", named(user), named(group)));
             let rights = match item.access {
                 Access::Unchanged => "edited".into(),
+                Access::Group(group, _) => format!("root:{group}, mode {mode:o}"),
                 _ => format!("{}mode {mode:o}", owner.unwrap_or_default()),
             };
             match &item.content {
@@ -131,6 +134,7 @@ impl<'a> Plan<'a> {
             Access::Server if server.is_some() => (server.map(|(_, group)| (0, group)), 0o640),
             Access::ServerOwns if server.is_some() => (server, 0o640),
             Access::Server | Access::ServerOwns | Access::Administrator => (root, 0o600),
+            Access::Group(_, group) => (Some((0, group)), 0o640),
             Access::Unchanged => {
                 let present = fs::metadata(&item.path)?;
                 (server.map(|_| (present.uid(), present.gid())), present.mode() & 0o777)

@@ -5,6 +5,7 @@ mod check_server;
 mod identities;
 mod lab;
 mod mistakes;
+mod monitoring;
 mod ordinary_machines;
 mod outages;
 mod turns;
