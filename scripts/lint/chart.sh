@@ -18,7 +18,7 @@ fail() {
     exit 1
 }
 
-"$tools/bin/shellcheck" --external-sources "$chart"/scripts/* scripts/lint/chart.sh
+"$tools/bin/shellcheck" --external-sources "$chart"/scripts/* setup/src/store/fetch scripts/lint/chart.sh
 "$tools/bin/shellcheck" --exclude SC1091 scripts/checks/{arm64,kubernetes,object-store,try-package}.sh \
     scripts/{build/artefacts,lib/images,package}.sh packaging/debian/p* tests/package/*.sh
 

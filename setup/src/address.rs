@@ -47,6 +47,11 @@ impl Address {
         address::split(text).map(Address::parse).collect()
     }
 
+    /// The address as a part of the name of a file.
+    pub fn as_name(&self) -> String {
+        format!("{}-{}", self.host.replace(':', "."), self.port)
+    }
+
     /// Where the other nodes connect.
     pub fn for_peers(&self) -> Result<Address> {
         let port = self.port.checked_add(PEER_PORT_OFFSET).ok_or_else(|| {

@@ -101,6 +101,8 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// On a node: have all nodes copy their backups to an object store. Without a flag, copy this node's now
+    Backup(BackupArguments),
     /// On a node: set up Debian's prometheus-redis-exporter, with TLS and a user that can read no key
     Monitor {
         /// Show what would be done, and change nothing
@@ -140,9 +142,15 @@ pub struct InitArguments {
     /// Make the data of this machine's Redis the cluster's. Its clients then need the new password, and TLS
     #[arg(long)]
     pub keep_data: bool,
-    /// Start with the data of this dump, or of this directory of backups. The server's user must be able to read it
+    /// Start with the data of a dump, of a directory of backups, or of the REMOTE:PATH of `backup --to`
     #[arg(long, value_name = "PATH", conflicts_with = "keep_data")]
     pub from: Option<PathBuf>,
+    /// Leave out the writes from this second on, as in 2027-01-10T07:19:30Z [default: restore all that is saved]
+    #[arg(long, requires = "from", allow_hyphen_values = true)]
+    pub time: Option<String>,
+    /// The file with the secret that `backup --to` has printed, or - for stdin [default: $REDIS_RAFT_SECRET]
+    #[arg(long, requires = "from", value_name = "FILE")]
+    pub secret: Option<PathBuf>,
     #[command(flatten)]
     pub start: StartArguments,
 }
@@ -297,6 +305,22 @@ pub struct RecoverArguments {
     /// How long to wait until the node serves
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = value_parser!(u64).range(1..=86_400))]
     pub timeout: u64,
+}
+
+#[derive(Args)]
+pub struct BackupArguments {
+    /// A remote of this user's rclone, and a path that only this cluster uses. Prints the secret for `init --from`
+    #[arg(long, value_name = "REMOTE:PATH")]
+    pub to: Option<String>,
+    /// Use the secret in this file, or - for stdin, and make no new one [default: $REDIS_RAFT_SECRET]
+    #[arg(long, requires = "to", value_name = "FILE")]
+    pub secret: Option<PathBuf>,
+    /// Have all nodes stop copying. The copy stays
+    #[arg(long, conflicts_with = "to")]
+    pub off: bool,
+    /// Check, show what would be done, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Args)]

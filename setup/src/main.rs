@@ -19,6 +19,7 @@ mod files;
 mod ledger;
 mod machine;
 mod sealing;
+mod store;
 mod token;
 
 use std::io::Write;
@@ -59,6 +60,7 @@ fn run(line: &CommandLine) -> Result<()> {
         Command::Stop(arguments) => commands::stop::run(&layout()?, arguments),
         Command::Recover(arguments) => commands::recover::run(&layout()?, arguments),
         Command::Reset { yes } => commands::reset::run(&layout()?, *yes),
+        Command::Backup(arguments) => commands::backup::run(&layout()?, arguments),
         Command::Monitor { dry_run } => commands::monitor::run(&layout()?, *dry_run),
         Command::CheckServer(arguments) => commands::check_server::run(arguments),
         Command::Completions { shell } => {

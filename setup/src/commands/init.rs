@@ -8,20 +8,21 @@ use redisraft_text::random_hex;
 
 use super::bring_up::{self, LocalData, Start};
 use super::invitation::{self, Invitation};
+use super::restore::{self, Source};
 use super::upkeep::{self, Upkeep};
-use super::{members, reset, restore, token};
+use super::{members, reset, token};
 use crate::address::{self, Address};
 use crate::certificates::Authority;
 use crate::cli::{ADD_NODE_PAGE, InitArguments, PAGE};
 use crate::connection::{Connection, Login, reach};
 use crate::files::node::{self, Node};
-use crate::files::plan::{Access, Plan};
+use crate::files::plan::Plan;
 use crate::machine::layout::Layout;
 use crate::machine::programs::Programs;
 use crate::machine::service::Service;
 use crate::machine::{advice, plain_server};
 use crate::token::{NodeToken, Token};
-use crate::{Result, files, note, say};
+use crate::{Result, note, say};
 
 /// How long the `init` of another machine may take to give way.
 const GIVING_WAY: Duration = Duration::from_secs(20);
@@ -38,21 +39,17 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let (is_set_up, founder_file) = (present.is_some(), node::founder_file(layout));
     let is_founded = is_set_up && !founder_file.exists();
     let source = match &arguments.from {
-        Some(_) if is_founded => {
-            return Err(format!(
-                "this machine's cluster exists, so nothing is restored. If an earlier run has restored it, leave out \
-                 --from. Otherwise see \"Start again\" in {PAGE}"
-            ));
-        }
-        Some(path) => restore::check_source(layout, path)?,
+        Some(_) if is_founded => return Err(restore::too_late()),
+        Some(from) => Source::given(layout, from, arguments)?,
         // An interrupted restore must not become an empty cluster.
-        None if is_set_up && !is_founded => files::read(&founder_file)?,
-        None => String::new(),
+        None if is_set_up && !is_founded => Source::earlier(layout)?,
+        None => Source::default(),
     };
     let mut node = match present {
         Some(node) => check_repeated(&node, &seeds, is_founded, beside.as_ref(), arguments).map(|()| node)?,
         None => new_node(seeds.clone(), beside, arguments)?,
     };
+    source.give_trust(&mut node, is_set_up, arguments)?;
     let data = match (!is_founded, arguments.keep_data) {
         (true, true) => LocalData::Keep,
         (true, false) => LocalData::RefuseInInit,
@@ -63,8 +60,7 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
     let mut plan = Plan::new(layout);
     node::plan_directories(&mut plan, layout);
     if !is_founded {
-        let shown = "(marks the founder until the cluster exists)";
-        plan.file(&founder_file, Access::Everybody, source.clone(), shown);
+        source.prepare(&mut plan, layout, is_set_up, arguments.start.dry_run)?;
     }
     if is_set_up {
         let seeds = if is_part(&seeds, &node.cluster.seeds) { node.cluster.seeds.clone() } else { seeds };
@@ -89,10 +85,13 @@ pub fn run(layout: &Layout, arguments: &InitArguments) -> Result<()> {
             ));
         }
         found(layout, &node, &mut service, timeout, &source)?;
+    }
+    bring_up::wait_until_ready(&node, &mut service, timeout)?;
+    if !is_founded {
+        source.finish(layout, &node)?;
         std::fs::remove_file(&founder_file)
             .map_err(|error| format!("{}: {error}", founder_file.display()))?;
     }
-    bring_up::wait_until_ready(&node, &mut service, timeout)?;
     let token = enrol(layout, !is_founded, invitation)?;
     print_next_steps(layout, &node, &token, node.connect().map_err(|failure| node.failed(layout, &failure))?)
 }
@@ -223,33 +222,17 @@ fn find_rival<'a>(layout: &Layout, node: &'a Node) -> Result<Option<&'a Address>
     }
 }
 
-fn found(layout: &Layout, node: &Node, service: &mut Service, timeout: u64, source: &str) -> Result<()> {
+fn found(layout: &Layout, node: &Node, service: &mut Service, timeout: u64, source: &Source) -> Result<()> {
     let failed = |failure| node.failed(layout, &failure);
-    let (connection, is_member) = service.wait_until(timeout, || {
+    let is_member = service.wait_until(timeout, || {
         let mut connection = node.connect().map_err(failed)?;
         let info = connection.info(&["persistence", "raft"]).map_err(failed)?;
         match info_field(&info, "loading") {
             Some("1") => Err("the server is loading its data".into()),
-            _ => Ok((connection, matches!(info_field(&info, "raft_state"), Some("up" | "loading")))),
+            _ => Ok(matches!(info_field(&info, "raft_state"), Some("up" | "loading"))),
         }
     })?;
-    if !is_member {
-        note(&match source {
-            "" => "Founding the cluster.".into(),
-            _ => format!("Founding the cluster, with the data of {source}."),
-        });
-        // The restored users would replace the password of the token.
-        let from = ["FROM", source, "NOUSERS"].into_iter().filter(|_| !source.is_empty());
-        let words: Vec<_> = ["RAFT.CLUSTER", "INIT"].into_iter().chain(from).collect();
-        connection.call_without_timeout(&words).map_err(|failure| {
-            format!(
-                "{}\nRemove the cause, and repeat this command. `{} cli` sends a RAFT.CLUSTER INIT with other options",
-                failed(failure),
-                layout.program()
-            )
-        })?;
-    }
-    Ok(())
+    if is_member { Ok(()) } else { source.found(layout, node) }
 }
 
 /// Writes the founder into the ledger, and returns a token for the other nodes.

@@ -2,7 +2,7 @@
 
 use super::admin::{Admin, View};
 use super::upkeep::{self, OWN_PASSWORD, Upkeep};
-use super::{password, remove};
+use super::{backup, password, remove};
 use crate::Result;
 use crate::address::{self, Address};
 use crate::certificates::{Authority, Certificates};
@@ -83,7 +83,7 @@ impl Invitation {
             upkeep::write_record(admin, node, keys, &signer, &more)?;
             admin.set(&login.user, &[ledger::password_rule(&login.password)])?;
         }
-        Ok(())
+        backup::pass_on(&mut self.admin, &self.view.ledger, &self.token, keys)
     }
 
     /// Prepares the founder of another cluster, and that cluster's later nodes, for becoming a group.

@@ -1,5 +1,6 @@
 //! A file for each command, and for what several of them share.
 
+pub mod backup;
 pub mod check_server;
 pub mod client;
 pub mod gateway;

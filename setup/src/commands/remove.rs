@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::admin::{Admin, View};
 use super::upkeep::{self, OWN_PASSWORD, Upkeep};
-use super::{monitor, password};
+use super::{backup, monitor, password};
 use crate::address::{self, Address};
 use crate::cli::TOKENS_PAGE;
 use crate::connection::Failure;
@@ -79,6 +79,7 @@ pub fn run(layout: &Layout, host: &Address, is_dry_run: bool) -> Result<()> {
         ));
         upkeep::note_remarks(&view, &name);
         note_derived_passwords(&view);
+        backup::note_removal(layout);
         Ok(())
     })
 }

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::bring_up::Start;
-use super::monitor;
+use super::{monitor, restore};
 use crate::files::config::edited;
 use crate::files::node;
 use crate::files::plan::{Access, Plan};
@@ -122,7 +122,7 @@ fn node_files(layout: &Layout) -> Vec<PathBuf> {
     paths.extend([layout.own_config()].into_iter().filter(|own| *own != layout.plain_config));
     paths.extend(entries(&layout.keys, |name| !name.starts_with("gateway")));
     paths.extend(monitor::drop_in(layout));
-    paths.push(layout.node_config.clone());
+    paths.extend([restore::downloads(layout), layout.node_config.clone()]);
     paths.retain(|path| path.exists());
     paths
 }

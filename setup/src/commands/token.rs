@@ -4,7 +4,7 @@ use redisraft_text::random_hex;
 
 use super::admin::{Admin, View};
 use super::upkeep::{self, Upkeep};
-use super::{invitation, password, user};
+use super::{backup, invitation, password, user};
 use crate::certificates::fingerprint;
 use crate::cli::{TokenArguments, TokenCommand};
 use crate::connection::Login;
@@ -87,7 +87,9 @@ pub fn for_node(upkeep: &mut Upkeep, hours: u64) -> Result<Token> {
     if let Some(mut other) = invitation::beside(&view, &token.trusted, &cluster.administrator, is_dry_run)? {
         other.set(&token.login.user, &rules)?;
     }
-    upkeep.admin.set(&token.login.user, &rules).map(|()| token)
+    upkeep.admin.set(&token.login.user, &rules)?;
+    backup::follow(upkeep.layout, &upkeep.node, &mut upkeep.admin);
+    Ok(token)
 }
 
 /// Each token gives a new login for gateways, and a further password of the program's user.

@@ -9,6 +9,7 @@
 use std::fs::File;
 
 use super::admin::{Admin, View};
+use super::backup;
 use crate::address::{self, Address};
 use crate::certificates::{self, Authority, fingerprint};
 use crate::connection::{Connection, Failure};
@@ -110,7 +111,7 @@ pub fn sweep(admin: &mut Admin, view: &View, cluster: &str) -> Result<()> {
 }
 
 pub struct Upkeep<'a> {
-    layout: &'a Layout,
+    pub layout: &'a Layout,
     pub node: Node,
     pub admin: Admin,
     pub keys: KeyPair,
@@ -212,6 +213,7 @@ impl<'a> Upkeep<'a> {
                 self.retire_authorities(&view)?;
             }
         }
+        backup::follow(self.layout, &self.node, &mut self.admin);
         self.admin.view()
     }
 

@@ -40,7 +40,7 @@ pub fn identity_file(layout: &Layout) -> PathBuf {
 }
 
 /// Exists from the first file of `init` until the cluster is founded. Without it no `init` founds a cluster with these
-/// keys, so a founder that has lost its disk joins the others. It has the value of `--from`, or is empty.
+/// keys, so a founder that has lost its disk joins the others. It says what to restore, or is empty.
 pub fn founder_file(layout: &Layout) -> PathBuf {
     layout.keys.join("founding")
 }

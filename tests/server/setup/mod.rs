@@ -1,6 +1,7 @@
 //! The program `redis-raft`, without systemd. `scripts/checks/setup.sh` has machines with systemd and the package.
 
 mod addresses;
+mod backups;
 mod check_server;
 mod identities;
 mod lab;

@@ -1,0 +1,1 @@
+../../../packaging/chart/scripts/store.sh
