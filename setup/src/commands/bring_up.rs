@@ -177,7 +177,7 @@ pub fn plan_new_node(plan: &mut Plan, layout: &Layout, node: &Node, module: &Pat
     let ips = ports::listening_ips(&node.address, &node.cluster.seeds);
     if ips.iter().any(|ip| ip.is_unspecified()) {
         note(&format!(
-            "{} means no address of this machine in the network, so the node listens on all addresses.",
+            "Here {} is a loopback address, or none of this machine, so the node listens on all addresses.",
             node.address.host
         ));
     }
@@ -233,8 +233,13 @@ pub fn wait_for_server(
     service: &mut Service,
     timeout: u64,
 ) -> Result<Connection> {
+    let is_known_elsewhere =
+        || node.cluster.seeds.iter().any(|seed| *seed != node.address && node.connect_to(seed).is_ok());
     let connection = service.wait_until(timeout, || match node.connect() {
-        // Waiting does not change a password.
+        // A node that catches up has the users of an earlier day. Otherwise waiting does not change a password.
+        Err(failure) if failure.is_wrong_login() && is_known_elsewhere() => {
+            Err(format!("the node {} has not got its password from the leader yet", node.address))
+        }
         Err(failure) if !failure.is_wrong_login() => Err(format!("the node {} {failure}", node.address)),
         result => Ok(result),
     })?;

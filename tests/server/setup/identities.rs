@@ -241,6 +241,15 @@ fn removed_machine_logs_in_nowhere_and_its_authority_ends() {
         // A program without a gateway still has the certificate of the first day.
         let direct = lab.url.replace("127.0.0.1:6390", "c:6379");
         assert_eq!(ask(lab, &direct, "--tls --cacert stolen/keys/ca.crt INCR visits"), "3");
+
+        // The program waits for a node that has not yet caught up with its own password.
+        lab.kill("c");
+        lab.run("a", "redis-raft cli -e ACL SETUSER default '>late'");
+        lab.run("c", "sed -i 's/^raft.cluster-password .*/raft.cluster-password late/' c/raft.conf");
+        lab.machine("c").drop_arriving("iifname eth0 tcp sport != 6379");
+        lab.wait_for("c", "redis-raft update --timeout 2 2>&1", "has not got its password");
+        lab.machine("c").open_firewall();
+        lab.run("c", "redis-raft update");
     });
 }
 
