@@ -12,11 +12,12 @@ fetch_celery() {
         --target "$celery" --python-version 3.11 --only-binary :all: "celery[redis]==${celery#*-}" async-timeout
 }
 
-# add_program NAME COMMAND [KILL_MODE]
+# add_program NAME COMMAND [KILL_MODE]: it restarts with the gateway, as docs/upgrading.md advises.
 add_program() {
     cat >"$machines/app/etc/systemd/system/$1.service" <<END
 [Unit]
 After=$product-server@gateway.service
+PartOf=$product-server@gateway.service
 [Service]
 WorkingDirectory=/opt
 ExecStart=$2
