@@ -395,7 +395,7 @@ fn count_that_pfcount_stores_during_the_restore_is_no_write() {
     later.note_versions(&data, &held).unwrap();
     later.is_watching = true;
     data.keys.insert((0, b"a1".into()), (counted.into(), 0));
-    assert_eq!(later.select(&data, &[record]).unwrap().1.len(), 1);
+    assert_eq!(later.select(&data, &[record]).unwrap().surplus.len(), 1);
 }
 
 #[test]
