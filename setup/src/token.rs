@@ -323,7 +323,7 @@ mod tests {
             b"pa$s \"word\"",
             &[2; 138],
             b"cluster-clients",
-            &node_token().trusted[0].to_vec(),
+            &node_token().trusted[0],
         ];
         let token = Token { secret: Secret::Itself(vec![2; 138]), ..node_token() };
         assert_eq!(Token::parse(&seal(NODE_PREFIX, &fields)), Ok(token));
