@@ -348,7 +348,8 @@ def disasters(release: Release) -> None:
 def certificate(work: Path, name: str) -> dict[str, str]:
     new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"]
     if not (work / "ca.crt").exists():
-        run(*new, "-subj", "/CN=authority", "-keyout", work / "ca.key", "-out", work / "ca.crt")
+        usage = ["-addext", "keyUsage=critical,keyCertSign"]
+        run(*new, *usage, "-subj", "/CN=authority", "-keyout", work / "ca.key", "-out", work / "ca.crt")
     signed = ["-CA", work / "ca.crt", "-CAkey", work / "ca.key", "-addext", "basicConstraints=CA:FALSE"]
     run(*new, *signed, "-subj", f"/CN={name}", "-keyout", work / "tls.key", "-out", work / "tls.crt")
     return {file: (work / file).read_text() for file in ("ca.crt", "tls.crt", "tls.key")}
