@@ -212,7 +212,8 @@ fn removed_machine_logs_in_nowhere_and_its_authority_ends() {
         assert!(!logs_in(lab, "a", "stolen/raft.conf") && !logs_in(lab, "b", "c/raft.conf"));
         lab.refuses("d", "redis-raft join printed-at-c --address d", "is revoked");
         pass_time(lab, &["a", "b", "app"]);
-        let former = lab.run("a", "sed -n 3p stolen/keys/ca.crt");
+        // This line has the serial number. The next has only the name and a time, which a successor may share.
+        let former = lab.run("a", "sed -n 2p stolen/keys/ca.crt");
         let trusting = format!("grep -rlF -e {former} a/keys/ca.crt b/keys/ca.crt app/keys/gateway-ca.crt");
         assert_eq!(lab.outcome("a", &trusting), (Some(1), String::new(), String::new()));
         assert_eq!(lab.run("app", COUNT), "2");
