@@ -3,7 +3,7 @@
 use super::admin::Admin;
 use super::password;
 use crate::cli::UserCommand;
-use crate::connection::Login;
+use crate::connection::{Failure, Login};
 use crate::files::gateway::{self, Gateway};
 use crate::files::node::{self, Node};
 use crate::ledger::{self, Ledger, User};
@@ -97,9 +97,12 @@ pub fn program<'a>(admin: &mut Admin, ledger: &'a Ledger, name: &str) -> Result<
     }
 }
 
+/// A user that another machine has just removed may run nothing.
 fn may_run(admin: &mut Admin, user: &str, words: &[&str]) -> Result<bool> {
-    let reply = admin.ask(|connection| connection.call(&[&["ACL", "DRYRUN", user], words].concat()))?;
-    Ok(reply.bytes() == Some(b"OK"))
+    admin.ask(|connection| match connection.call(&[&["ACL", "DRYRUN", user], words].concat()) {
+        Err(Failure::Refused(error)) if error == format!("ERR User '{user}' not found") => Ok(false),
+        reply => Ok(reply?.bytes() == Some(b"OK")),
+    })
 }
 
 /// Gives the program `name` a further password. The rights count only for a new user.
