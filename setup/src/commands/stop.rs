@@ -71,9 +71,11 @@ fn look_at(node: &Node, member: &Address) -> Sight {
     let look = || {
         let mut connection = node.connect_to(member)?;
         let clients = connection.call(&["CLIENT", "LIST", "TYPE", "normal"])?.text().unwrap_or_default();
-        // The list also has the named clients of other servers, some seconds late.
-        let name = format!(" name={CLAIM} ");
-        match clients.lines().any(|line| line.contains(&name) && !line.contains(" server=")) {
+        // Any user can give a connection this name, so only the administrator's connections count. The list also has
+        // the named clients of other servers, some seconds late.
+        let fields = [format!(" name={CLAIM} "), format!(" user={} ", node.cluster.administrator.user)];
+        let is_claim = |line: &str| fields.iter().all(|it| line.contains(it)) && !line.contains(" server=");
+        match clients.lines().any(is_claim) {
             true => Ok(Sight::Claims),
             false => connection.call(&["RAFT.HEALTH"]).map(|_| Sight::Ready),
         }

@@ -1,5 +1,7 @@
 //! Nodes that are told to stop at once take turns.
 
+use std::io::Write;
+use std::process::Stdio;
 use std::thread;
 
 use super::{in_lab, three_nodes_and_a_gateway};
@@ -32,9 +34,18 @@ fn restart_of_all_nodes_at_once_is_a_rolling_one_and_no_wait_lasts_for_ever() {
         program.kill().and_then(|()| program.wait()).unwrap();
         lab.run("app", "[ -s counts ] && awk '$0 != NR { print; exit 1 }' counts");
 
-        // The node that has had the turn never comes back.
+        // Another user cannot claim the turn by giving its connection the same name.
         lab.wait_healthy("a", 3);
-        lab.run("c", "redis-raft stop");
+        lab.run("a", "redis-raft cli -e ACL SETUSER guest on '>guest' '+client|setname'");
+        let mut guest = lab.shell("a", "exec redis-raft cli").stdin(Stdio::piped()).spawn().unwrap();
+        let lines = b"AUTH guest guest\nCLIENT SETNAME redis-raft-stop\n";
+        guest.stdin.as_mut().unwrap().write_all(lines).unwrap();
+        lab.wait_for("a", "redis-raft cli CLIENT LIST | grep user=guest", "name=redis-raft-stop");
+        let (code, _, notes) = lab.outcome("c", "redis-raft stop --patience 20");
+        guest.wait().unwrap();
+        assert!(code == Some(0) && notes.contains("it is its turn."), "{notes}");
+
+        // The node that has had the turn never comes back.
         let (_, _, notes) = lab.outcome("b", "redis-raft stop --patience 2");
         assert!(notes.contains("has waited for 2 s, although") && lab.pids("b").is_empty(), "{notes}");
     });
