@@ -122,7 +122,7 @@ impl<'a> User<'a> {
         self.rules.iter().any(|own| own == rule)
     }
 
-    /// The rules of the passwords, the newest last.
+    /// Returns the user's password hashes as ACL rules (`#..`), from the oldest to the newest.
     pub fn passwords(self) -> impl Iterator<Item = &'a str> {
         self.rules.iter().map(String::as_str).filter(|rule| rule.starts_with('#'))
     }

@@ -59,7 +59,7 @@ pub enum Kind {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Secret {
-    /// The key that opens what the token's record has.
+    /// The private key that decrypts the sealed fields of this token's record in the ledger.
     Key(Vec<u8>),
     /// The authority's key or the program's password. A token of version 1, from release 0.6.0, has no record.
     Itself(Vec<u8>),

@@ -127,7 +127,7 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// The cluster's remote, if it has one that this node can open.
+    /// Decrypts the remote in the newest record. Returns `None` if no record has it sealed for this node's key.
     fn remote_in(&self, ledger: &Ledger) -> Result<Option<Remote>> {
         let Some(record) = newest(ledger) else { return Ok(None) };
         let keys = upkeep::keys(self.layout, true)?;
@@ -239,7 +239,7 @@ fn report(path: &Path, line: &str) -> Result<()> {
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
-/// Waits until no other run copies.
+/// Takes the lock that keeps two runs of `redis-raft backup` on this machine from copying at the same time.
 fn lock(layout: &Layout) -> Result<File> {
     let path = layout.keys.join("backup.lock");
     let locked = File::create(&path).and_then(|file| {

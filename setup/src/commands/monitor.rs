@@ -44,7 +44,7 @@ pub fn drop_in(layout: &Layout) -> Option<PathBuf> {
     layout.has_systemd().then(|| DROP_IN.into())
 }
 
-/// Stops the exporter for good, if it is this node's.
+/// Stops and disables the exporter's unit, if `redis-raft monitor` has set it up.
 pub fn stop(layout: &Layout) -> Result<()> {
     let is_ours = drop_in(layout).is_some_and(|path| path.exists()) && which::which(EXPORTER).is_ok();
     is_ours.then(|| systemctl(&["disable", "--now", EXPORTER])).transpose().map(drop)

@@ -65,7 +65,7 @@ pub fn replace(layout: &Layout, upkeep: &mut Upkeep) -> Result<()> {
     Ok(())
 }
 
-/// The members whose password other machines may have, as release 0.6.0 gave all nodes the same.
+/// Lists the members that have no password of their own yet. Release 0.6.0 gave all nodes the same password.
 pub fn sharing(view: &View, cluster: &str) -> Vec<address::Address> {
     let enrolled =
         view.current_nodes(cluster).filter(|it| !it.has(OWN_PASSWORD)).filter_map(|it| it.address());

@@ -171,7 +171,7 @@ pub fn shut_out(upkeep: &mut Upkeep, records: &[String], spared: Option<&str>) -
     nodes.iter().try_for_each(|node| upkeep.admin.set(node.name, &["resetpass"]))
 }
 
-/// Release 0.6.0 has derived the passwords of a gateway's token from the authority's key.
+/// Warns of the passwords that release 0.6.0 derived from the authority's key, which the removed machine has.
 fn note_derived_passwords(view: &View) {
     for user in view.ledger.users() {
         let Some((program, salt)) = user.name.rsplit_once("-gateway-") else { continue };

@@ -92,7 +92,7 @@ fn look_at_all(node: &Node, others: Vec<Address>) -> Vec<(Address, Sight)> {
     others.into_iter().zip(sights).collect()
 }
 
-/// Returns why the node may stop now. It then has its claim.
+/// Waits until the node may stop, and returns the reason. `own` keeps the name [`CLAIM`], so other nodes go on waiting.
 fn wait_for_turn(
     node: &Node,
     own: &mut Connection,

@@ -308,7 +308,7 @@ pub fn plan_directories(plan: &mut Plan, layout: &Layout) {
     plan.directory(&layout.backups, Access::ServerOwns);
 }
 
-/// Makes this the password that the node asks for while it has no log.
+/// Plans a new `requirepass`. A node asks for that password until its log has given it the cluster's users.
 pub fn plan_required_password(plan: &mut Plan, layout: &Layout, password: &str) -> Result<()> {
     plan_password(plan, layout, "requirepass", password)
 }
