@@ -212,7 +212,7 @@ fn certificates_and_their_authority_are_replaced() {
         client.wait().unwrap();
 
         // The manual's way to another authority, which here has an RSA key from OpenSSL.
-        lab.run("a", crate::manual::block("tls.md", "/CN=ca").lines().next().unwrap());
+        lab.run("a", &crate::manual::block("tls.md", "/CN=ca"));
         for host in ["a", "b"] {
             lab.run(host, &format!("cat ca.crt >>{host}/keys/ca.crt; redis-raft renew"));
         }
