@@ -21,6 +21,7 @@ mod machine;
 mod sealing;
 mod store;
 mod token;
+mod turn;
 
 use std::io::Write;
 use std::process::ExitCode;

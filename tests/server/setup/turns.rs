@@ -45,8 +45,10 @@ fn restart_of_all_nodes_at_once_is_a_rolling_one_and_no_wait_lasts_for_ever() {
         guest.wait().unwrap();
         assert!(code == Some(0) && notes.contains("it is its turn."), "{notes}");
 
-        // The node that has had the turn never comes back.
-        let (_, _, notes) = lab.outcome("b", "redis-raft stop --patience 2");
-        assert!(notes.contains("has waited for 2 s, although") && lab.pids("b").is_empty(), "{notes}");
+        // The node that has had the turn never comes back. The next one waits on when its connection is closed.
+        let waiting = r#"redis-raft stop --patience 6 2>b/waits & until grep -q waits b/waits; do sleep 0.1; done
+            redis-raft cli CLIENT KILL TYPE normal; wait; cat b/waits >&2"#;
+        let (_, _, notes) = lab.outcome("b", waiting);
+        assert!(notes.contains("has waited for 6 s, although") && lab.pids("b").is_empty(), "{notes}");
     });
 }
