@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 
 use nix::unistd::Group;
-use redisraft_text::random_hex;
 use serde_json::{Value, json};
 
+use super::password;
 use super::upkeep::{self, Upkeep};
 use crate::address::Address;
 use crate::certificates::fingerprint;
@@ -77,7 +77,7 @@ pub fn run(layout: &Layout, is_dry_run: bool) -> Result<()> {
         Connection::encrypted(&address, &node.cluster.authority.trusted)?.log_in(&login)
     };
     // A password that was revoked does not come back.
-    let password = saved.filter(|password| log_in(password).is_ok()).map_or_else(|| random_hex(16), Ok)?;
+    let password = saved.filter(|password| log_in(password).is_ok()).map_or_else(password::generate, Ok)?;
 
     // The file ties the password to the node's address, as a request may name any other. Newer exporters look the
     // address up with the user's name in it.
