@@ -197,7 +197,12 @@ for line in "${upgrades[@]}"; do
     runs_what_is_installed app "$product-server@gateway"
     eventually is_healthy a
     has_lost_no_job
+    has_seen_no_error
 done
+# The former gateways end when their programs have left.
+on app 'systemctl restart count producer worker; systemctl start redis-raft-renew'
+eventually on app "[ \$(pgrep -cf '^\S*$product-server 127.0.0.[0-9]*:6390') = 1 ]"
+has_lost_no_job
 for host in a app; do
     type_at "$host" 'if apt remove redis-raft; then false; fi; redis-raft --version'
     grep -q 'would not start again' <<<"$said"

@@ -93,6 +93,9 @@ pub enum Command {
     Status,
     /// Stop this node once the cluster can spare it. Its unit does the same at each stop, restart and reboot
     Stop(StopArguments),
+    /// Have a new process take the gateway's address over. `systemctl reload` of the gateway's unit runs this
+    #[command(hide = true)]
+    ReloadGateway,
     /// After a majority of the nodes is lost for good: begin a new cluster from the log of one node
     Recover(RecoverArguments),
     /// Delete this machine's node with its data and backups, and its gateway

@@ -59,6 +59,9 @@ fn run(line: &CommandLine) -> Result<()> {
         Command::Update(arguments) => commands::update::run(&layout()?, arguments),
         Command::Status => commands::status::run(&layout()?),
         Command::Stop(arguments) => commands::stop::run(&layout()?, arguments),
+        Command::ReloadGateway => {
+            commands::reload::run(&Layout::find_in_unit(line.dir.as_deref(), line.server.as_deref())?)
+        }
         Command::Recover(arguments) => commands::recover::run(&layout()?, arguments),
         Command::Reset { yes } => commands::reset::run(&layout()?, *yes),
         Command::Backup(arguments) => commands::backup::run(&layout()?, arguments),

@@ -12,7 +12,7 @@ fetch_celery() {
         --target "$celery" --python-version 3.11 --only-binary :all: "celery[redis]==${celery#*-}" async-timeout
 }
 
-# add_program NAME COMMAND [KILL_MODE]: it restarts with the gateway, as docs/upgrading.md advises.
+# add_program NAME COMMAND [KILL_MODE]: it restarts with the gateway, as docs/upgrading.md advises for that of 0.6.0.
 add_program() {
     cat >"$machines/app/etc/systemd/system/$1.service" <<END
 [Unit]

@@ -7,13 +7,13 @@ use redisraft_model::tap::{self, Question, TapResponse};
 use redisraft_model::tickets::Presented;
 use redisraft_resp::info_field;
 
-use super::{invitation, members, upkeep};
+use super::{invitation, members, reload, upkeep};
 use crate::address::{self, Address};
 use crate::certificates::{self, Certificates};
 use crate::cli::{GatewayArguments, RenewArguments, StartArguments};
 use crate::connection::{Connection, Failure, Login, reach};
 use crate::files::gateway::{self, Configured, Gateway};
-use crate::files::plan::{DRY_RUN, Plan};
+use crate::files::plan::Plan;
 use crate::ledger::{self, GATEWAY, Ledger};
 use crate::machine::layout::{Layout, for_shell};
 use crate::machine::programs::Programs;
@@ -63,6 +63,7 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
 
     let mut plan = Plan::new(layout);
     first.plan(&mut plan, layout);
+    gateway::plan_unit(&mut plan, layout)?;
     wanted.plan(&mut plan, layout, Some(&programs.module))?;
     let is_usable = |own: &mut Connection| own.call(&["RAFT.HEALTH", "LIVE"]).is_ok();
     let mut own = wanted.administer(layout).ok().and_then(|mut own| is_usable(&mut own).then_some(own));
@@ -77,7 +78,7 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
     service.enable()?;
     let failed = |failure| format!("the gateway {} {failure}", gateway.address);
     match &mut own {
-        Some(own) => wanted.apply(layout, own).map_err(failed)?,
+        Some(own) => reload::apply_to_all(layout, &wanted, own)?,
         None => service.start()?,
     }
     drop(lock);
@@ -209,14 +210,14 @@ pub fn renew(layout: &Layout, mut configured: Configured, arguments: &RenewArgum
     }
     if let Some(own) = &mut own {
         if plan.writes(&layout.gateway_config) || plan.writes(&gateway::authorities_file(layout)) {
-            configured
-                .apply(layout, own)
-                .map_err(|failure| format!("the gateway {} {failure}", configured.address))?;
+            reload::apply_to_all(layout, &configured, own)?;
         }
         // A cluster that was restored or recovered is another one, and a gateway serves only one in its life.
         if let Err(Failure::Refused(reason)) = own.call(&["RAFT.HEALTH", "LIVE"]) {
             let server = layout.server.as_ref().filter(|_| layout.has_systemd());
             Service::gateway(layout, server.ok_or(format!("restart the gateway: {reason}"))?).start()?;
+        } else {
+            reload::end_formers(layout, &configured, own)?;
         }
     }
     if !arguments.due {
@@ -237,11 +238,14 @@ pub fn update(layout: &Layout, configured: Configured, arguments: &StartArgument
         configured.clone(),
         &RenewArguments { authority: false, due: false, dry_run: arguments.dry_run },
     )?;
+    let mut plan = Plan::new(layout);
+    gateway::plan_unit(&mut plan, layout)?;
     if arguments.dry_run {
-        note(DRY_RUN);
-        return Ok(());
+        return plan.show(None);
     }
+    plan.carry_out()?;
     let mut service = Service::gateway(layout, &programs.server);
+    service.enable()?;
     match configured.administer(layout) {
         Ok(_) => {}
         Err(Failure::Refused(_)) if !layout.has_systemd() => return Err(needs_restart(layout)),

@@ -9,6 +9,7 @@ pub mod join;
 pub mod monitor;
 pub mod password;
 pub mod recover;
+pub mod reload;
 pub mod remove;
 pub mod renew;
 pub mod reset;

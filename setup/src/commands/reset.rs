@@ -129,7 +129,9 @@ fn node_files(layout: &Layout) -> Vec<PathBuf> {
 
 fn gateway_files(layout: &Layout) -> Vec<PathBuf> {
     let mut paths = entries(&layout.keys, |name| name.starts_with("gateway"));
-    paths.extend(layout.gateway_config.exists().then(|| layout.gateway_config.clone()));
+    paths.extend(layout.directory.is_none().then(|| layout.gateway_drop_in()));
+    paths.push(layout.gateway_config.clone());
+    paths.retain(|path| path.exists());
     paths
 }
 

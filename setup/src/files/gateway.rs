@@ -11,6 +11,7 @@ use crate::certificates::{self, Certificates, Identity};
 use crate::connection::{Connection, Failure, Login};
 use crate::ledger;
 use crate::machine::layout::Layout;
+use crate::machine::programs;
 
 /// Not 6379, so that a program cannot reach Debian's plain Redis while the gateway is down.
 pub const DEFAULT_PORT: u16 = 6390;
@@ -114,7 +115,7 @@ impl Configured {
             false => redisraft_text::random_hex(16)?,
         };
         let shown = "(the password with which `redis-raft` administers the gateway)";
-        plan.file(&password_file(layout), Access::Administrator, format!("{password}\n"), shown);
+        plan.file(&password_file(layout), Access::Server, format!("{password}\n"), shown);
 
         let path = &layout.gateway_config;
         let (mut text, access) = match module.filter(|_| !path.exists()) {
@@ -165,6 +166,25 @@ impl Gateway {
         let shown = self.url().replace(&self.program.password, "(hidden)");
         plan.file(&url_file(layout), Access::Administrator, self.url() + "\n", &shown);
     }
+}
+
+/// Lets systemd reload the gateway's unit. The reload runs in the unit's sandbox, so the new process has it too.
+pub fn plan_unit(plan: &mut Plan, layout: &Layout) -> Result<()> {
+    if layout.has_systemd() {
+        let text = format!(
+            "# This unit runs a gateway of redis-raft. `redis-raft` writes this file, so edit the unit by `systemctl edit`.
+
+[Service]
+# A new process takes the port over, and the former one serves its connections to their end.
+ExecReload={program} --server {product}-server reload-gateway
+ExecPaths={program}
+",
+            program = quoted(programs::this_program()?),
+            product = layout.product,
+        );
+        plan.file(&layout.gateway_drop_in(), Access::Everybody, text.clone(), &text);
+    }
+    Ok(())
 }
 
 /// `text` with the gateway's own user, which has this password. Other users stay.

@@ -15,7 +15,7 @@ use crate::certificates::{self, Authority, Identity};
 use crate::cli::{PAGE, PASSWORD_PAGE};
 use crate::connection::{Connection, Failure, Login};
 use crate::machine::layout::Layout;
-use crate::machine::{plain_server, ports};
+use crate::machine::{plain_server, ports, programs};
 use crate::token::NodeToken;
 use crate::{Result, note};
 
@@ -391,7 +391,6 @@ fn for_node(path: &Path, text: &[u8]) -> Vec<u8> {
 /// The unit keeps Debian's name and sandbox. So Debian's package restarts the node, and nothing starts a plain server on
 /// the node's directory.
 fn drop_in(layout: &Layout, config: &Path) -> Result<String> {
-    let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     Ok(format!(
         "# This unit runs a node of redis-raft. `redis-raft` writes this file, so edit the unit by `systemctl edit`.
 
@@ -407,7 +406,7 @@ ExecStop=-+{program} --server {server} stop --from-unit
 ",
         server = format_args!("{}-server", layout.product),
         config = config.display(),
-        program = quoted(program),
+        program = quoted(programs::this_program()?),
     ))
 }
 

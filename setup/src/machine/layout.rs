@@ -38,7 +38,18 @@ impl Layout {
     pub fn find(directory: Option<&Path>, server: Option<&Path>) -> Result<Layout> {
         match directory {
             Some(directory) => Layout::below(directory, server),
-            None => Layout::of_debian(server),
+            None if geteuid().is_root() => Layout::of_debian(server),
+            None => Err("run this as root, for example with sudo. With --dir, any user can keep a node or \
+                         gateway in a directory"
+                .into()),
+        }
+    }
+
+    /// Like [`Layout::find`], for a command that a unit runs as the server's user.
+    pub fn find_in_unit(directory: Option<&Path>, server: Option<&Path>) -> Result<Layout> {
+        match directory.is_some() || geteuid().is_root() {
+            true => Layout::find(directory, server),
+            false => Ok(Layout { user: None, ..Layout::of_debian(server)? }),
         }
     }
 
@@ -69,11 +80,6 @@ impl Layout {
     }
 
     fn of_debian(server: Option<&Path>) -> Result<Layout> {
-        if !geteuid().is_root() {
-            return Err("run this as root, for example with sudo. With --dir, any user can keep a node or \
-                        gateway in a directory"
-                .into());
-        }
         let program = |product: &str| PathBuf::from(format!("/usr/bin/{product}-server"));
         let mut products = PRODUCTS.to_vec();
         if let Some(server) = server {
@@ -135,6 +141,12 @@ impl Layout {
     /// The file that makes Debian's unit the node's. `packaging/debian/postinst` looks for it.
     pub fn drop_in(&self) -> PathBuf {
         format!("/etc/systemd/system/{}-server.service.d/redis-raft-node.conf", self.product).into()
+    }
+
+    /// The file that lets the gateway's unit be reloaded. `packaging/debian/postinst` looks for it.
+    pub fn gateway_drop_in(&self) -> PathBuf {
+        format!("/etc/systemd/system/{}-server@gateway.service.d/redis-raft-gateway.conf", self.product)
+            .into()
     }
 
     /// The program with the flags that select this layout, for a command that the user is told to run here.

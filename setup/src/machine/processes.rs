@@ -60,8 +60,17 @@ pub fn listening_addresses(pid: i32) -> Vec<SocketAddr> {
 
 /// Tells these servers to shut down, and waits until they have.
 pub fn end(pids: &[i32]) -> Result<()> {
+    end_by(pids, Signal::SIGTERM)
+}
+
+/// Ends a server without letting it clean up.
+pub fn kill_at_once(pid: i32) -> Result<()> {
+    end_by(&[pid], Signal::SIGKILL)
+}
+
+fn end_by(pids: &[i32], signal: Signal) -> Result<()> {
     for pid in pids {
-        match kill(Pid::from_raw(*pid), Signal::SIGTERM) {
+        match kill(Pid::from_raw(*pid), signal) {
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(format!("cannot stop the server with the pid {pid}: {error}")),
         }

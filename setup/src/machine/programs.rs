@@ -73,6 +73,10 @@ pub fn server_command(server: &Path) -> Command {
     command
 }
 
+pub fn this_program() -> Result<PathBuf> {
+    env::current_exe().map_err(|error| format!("cannot find this program: {error}"))
+}
+
 /// Finds `raftlog-tool`, if possible the one that came with this program.
 pub fn find_log_tool() -> Result<PathBuf> {
     const TOOL: &str = "raftlog-tool";

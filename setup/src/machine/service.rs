@@ -82,9 +82,14 @@ impl<'a> Service<'a> {
             return self.systemctl("restart");
         }
         note("Starting the server.");
+        self.spawn(&[])
+    }
+
+    /// Starts the server as a child of this program, with further options.
+    pub fn spawn(&mut self, options: &[&str]) -> Result<()> {
         let mut command = programs::server_command(self.server);
         // As a child it cannot end unnoticed. In a group of its own it gets no Ctrl-C, and it ignores SIGHUP.
-        command.arg(self.config).args(["--daemonize", "no"]).current_dir("/").process_group(0);
+        command.arg(self.config).args(options).args(["--daemonize", "no"]).current_dir("/").process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         if let Some(user) = &self.layout.user {
             command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
@@ -92,6 +97,13 @@ impl<'a> Service<'a> {
         let failed = |error| format!("cannot start {}: {error}", self.server.display());
         self.child = Some(command.spawn().map_err(failed)?);
         Ok(())
+    }
+
+    /// Ends the server that [`Service::spawn`] has started, unless it has ended by itself.
+    pub fn kill_child(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
     }
 
     pub fn systemctl(&self, verb: &str) -> Result<()> {

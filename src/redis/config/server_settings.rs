@@ -99,7 +99,9 @@ const AS_AT_START: &str = "its addresses are known to the cluster, and to the mo
 
 /// The settings that the module controls in a cluster: name, value, reason.
 pub fn owned() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
-    let listening = LISTENING.get().into_iter().flatten();
+    // A gateway's address is known only to its programs, and it passes that address on when another process replaces it.
+    let is_free = |name: &str| name == "bind" && module_settings::current().gateway;
+    let listening = LISTENING.get().into_iter().flatten().filter(move |(name, _)| !is_free(name));
     let listening = listening.map(|(name, value)| (*name, value.as_str(), AS_AT_START));
     let threads = has_threads().then_some(WITH_THREADS);
     OWNED.iter().copied().chain(threads).chain(listening).chain(removed::owned_settings())

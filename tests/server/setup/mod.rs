@@ -9,6 +9,7 @@ mod mistakes;
 mod monitoring;
 mod ordinary_machines;
 mod outages;
+mod reload;
 mod turns;
 
 use std::fs;

@@ -1,0 +1,122 @@
+//! A new process takes a gateway's address over, as at `systemctl reload` and at an upgrade of a package.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::process::{Child, ChildStdout, Stdio};
+
+use cluster::{PATIENCE, wait_for};
+
+use super::lab::Lab;
+use super::{COUNT, in_lab};
+
+const RELOAD: &str = "redis-raft reload-gateway";
+
+/// A program with one connection to the gateway.
+struct Program {
+    process: Child,
+    replies: Lines<BufReader<ChildStdout>>,
+}
+
+impl Program {
+    fn start(lab: &Lab) -> Program {
+        let mut shell = lab.shell("app", "exec redis-cli --no-auth-warning -u URL 2>&1");
+        let mut process = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let replies = BufReader::new(process.stdout.take().unwrap()).lines();
+        Program { process, replies }
+    }
+
+    fn call(&mut self, line: &str) -> String {
+        writeln!(self.process.stdin.as_ref().unwrap(), "{line}").unwrap();
+        self.replies.next().unwrap().unwrap()
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+fn node_and_gateway(lab: &mut Lab) {
+    lab.run("a", "redis-raft init a");
+    assert_eq!(lab.follow("setup.md", COUNT), "1");
+}
+
+fn serving_pid(lab: &mut Lab) -> String {
+    lab.run("app", r"redis-raft cli INFO server | tr -d '\r' | sed -n 's/^process_id://p'")
+}
+
+/// Runs the timer's command until this many processes are left.
+fn wait_for_processes(lab: &mut Lab, count: usize) {
+    wait_for("the end of former gateways", PATIENCE, || {
+        lab.run("app", "redis-raft renew --due");
+        lab.pids("app").len() == count
+    });
+}
+
+#[test]
+fn programs_keep_their_connections_when_a_gateway_is_reloaded() {
+    in_lab("programs_keep_their_connections_when_a_gateway_is_reloaded", &["a", "app"], |lab| {
+        node_and_gateway(lab);
+        let (mut first, first_pid) = (Program::start(lab), serving_pid(lab));
+        // redis-cli connects again without a word, but the transaction would be gone.
+        assert_eq!([first.call("MULTI"), first.call("INCR visits")], ["OK", "QUEUED"]);
+        lab.run("app", RELOAD);
+        let (mut second, second_pid) = (Program::start(lab), serving_pid(lab));
+        assert_eq!([second.call("MULTI"), second.call("INCR visits")], ["OK", "QUEUED"]);
+        lab.run("app", RELOAD);
+        let third_pid = serving_pid(lab);
+        assert!(first_pid != second_pid && second_pid != third_pid);
+        assert_eq!(lab.run("app", COUNT), "2");
+
+        // The former gateways follow a new authority, which they need when their links are made again.
+        lab.run("a", "redis-raft renew --authority");
+        for _ in 0..3 {
+            lab.run("app", "redis-raft renew --due");
+            lab.run("a", "redis-raft renew --due");
+        }
+        lab.run("a", "redis-raft renew");
+        lab.kill("a");
+        lab.run("a", "redis-raft update");
+        assert_eq!([first.call("EXEC"), second.call("EXEC")], ["3", "4"]);
+
+        wait_for_processes(lab, 3);
+        drop(first);
+        wait_for_processes(lab, 2);
+        assert!(lab.pids("app").contains(&second_pid));
+        drop(second);
+        wait_for_processes(lab, 1);
+        assert_eq!(lab.run("app", "cat app/gateway.pid"), third_pid);
+        assert_eq!(lab.run("app", COUNT), "5");
+    });
+}
+
+#[test]
+fn failed_reload_changes_nothing_and_no_program_stays_at_a_useless_process() {
+    in_lab("failed_reload_changes_nothing_and_no_program_stays_at_a_useless_process", &["a", "app"], |lab| {
+        node_and_gateway(lab);
+        let pid = serving_pid(lab);
+        lab.run("app", "cp app/gateway.conf saved");
+        for (line, error) in [("maxmemmory 1", "maxmemmory"), ("bind 0.0.0.0", "restart it")] {
+            lab.run("app", &format!("cp saved app/gateway.conf; echo '{line}' >>app/gateway.conf"));
+            lab.refuses("app", RELOAD, error);
+            assert_eq!((lab.pids("app"), serving_pid(lab)), (vec![pid.clone()], pid.clone()));
+        }
+        lab.run("app", "cp saved app/gateway.conf");
+
+        // At the new process, the id would send this cache's invalidations to another client.
+        let (mut cache, mut target, mut other) =
+            (Program::start(lab), Program::start(lab), Program::start(lab));
+        assert_eq!(cache.call(&format!("CLIENT TRACKING ON REDIRECT {}", target.call("CLIENT ID"))), "OK");
+        assert_eq!(other.call("INCR visits"), "2");
+        lab.run("app", RELOAD);
+        let at_former = "REDISCLI_AUTH=$(cat app/keys/gateway.password) redis-cli -e -h 127.0.0.3 -p 6390 --user redis-raft";
+        assert!(lab.run("app", &format!("{at_former} INFO clients")).contains("connected_clients:2\r"));
+
+        // The members refuse the former gateway, as they do when they have become too new for it.
+        lab.run("app", &format!("{at_former} CONFIG SET raft.cluster-password wrong"));
+        lab.kill("a");
+        lab.run("a", "redis-raft update");
+        wait_for_processes(lab, 1);
+        assert_eq!(lab.run("app", COUNT), "3");
+    });
+}
