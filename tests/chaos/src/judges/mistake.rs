@@ -2,7 +2,8 @@
 //!
 //! The mistake is a script that deletes, overwrites and creates keys. From then until the restore ends, a client writes
 //! these keys one by one. Each such write has the same result before and after the restore, so the model needs no
-//! timestamps. Each attempt has its own keys.
+//! timestamps. Each attempt has its own keys. With `BESIDE`, each key that was written before the restore must also have its
+//! former value beside it.
 
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use crate::threads::{Worker, within};
 use crate::violation::{Result, Violation};
 use cluster::{PATIENCE, Value};
 
+/// The options of `RAFT.RESTORE` between which the attempts alternate.
+pub const OPTIONS: [&str; 2] = ["KEEP-LATER", "KEEP-LATER BESIDE former:"];
 const KEYS: usize = 600;
 /// The number of keys at the start of the list that no client writes after the mistake.
 const UNWRITTEN: usize = 30;
@@ -34,8 +37,8 @@ fn write(session: &mut Session, keys: &[String], values: &[&str]) -> bool {
     session.call(&[&["EVAL", WRITE, &count], &keys[..], values].concat()) == Some(Value::Integer(1))
 }
 
-/// Makes a mistake on keys that begin with `prefix`, and asks the node at `port` to revert it. `option` is
-/// `KEEP-LATER`, except in the test that makes this judge fail.
+/// Makes a mistake on keys that begin with `prefix`, and asks the node at `port` to revert it. `option` is one of
+/// [`OPTIONS`], except in the test that makes this judge fail.
 ///
 /// # Errors
 /// When a key contradicts the model.
@@ -67,23 +70,25 @@ pub fn attempt(
         refusal => refusal,
     };
     let (reply, (mut session, answered)) = (reply.map(|it| it.text()).unwrap_or_default(), writer.stop());
-    let read: Vec<&str> = ["MGET"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    let copies: Vec<String> = keys.iter().map(|key| format!("former:{{{key}}}")).collect();
+    let read: Vec<&str> =
+        ["MGET"].into_iter().chain(keys.iter().chain(&copies).map(String::as_str)).collect();
     let found =
         within(PATIENCE, || if roster.is_closed() { Some(None) } else { session.call(&read).map(Some) });
     // Delete the keys, because many attempts would otherwise fill `maxmemory`.
     session.call(&[&["DEL"], &read[1..]].concat());
-    match found {
-        Some(Some(Value::Array(found))) if judge(&reply, &answered, &found)? => Ok(Outcome::Restored),
-        _ => Ok(Outcome::of_refusal(&reply)),
-    }
+    let Some(Some(Value::Array(found))) = found else { return Ok(Outcome::of_refusal(&reply)) };
+    let (found, copies) = found.split_at(KEYS);
+    let is_restored = judge(&reply, &answered, found)?;
+    judge_copies(&reply, is_restored && option.contains("BESIDE"), &answered, copies)?;
+    Ok(if reply.starts_with("restored:") { Outcome::Restored } else { Outcome::of_refusal(&reply) })
 }
 
 /// Compares the values in `found` with the model. `answered` has one item for each later write that was sent. Returns
-/// whether the reply says `restored`.
+/// whether the restore has happened.
 fn judge(reply: &str, answered: &[bool], found: &[Value]) -> Result<bool> {
-    let says_restored = reply.starts_with("restored:");
-    let is_restored =
-        says_restored || !reply.contains("ERR nothing was restored") && found[0].text() == PAST[0];
+    let is_restored = reply.starts_with("restored:")
+        || !reply.contains("ERR nothing was restored") && found[0].text() == PAST[0];
     for (at, value) in found.iter().map(Value::text).enumerate() {
         let unwritten = if is_restored { PAST[at % 3] } else { WRONG[at % 3] };
         let allowed = match at.checked_sub(UNWRITTEN).and_then(|write| answered.get(write)) {
@@ -96,5 +101,26 @@ fn judge(reply: &str, answered: &[bool], found: &[Value]) -> Result<bool> {
             return Err(Violation::Restore { reply: reply.to_owned(), found });
         }
     }
-    Ok(says_restored)
+    Ok(is_restored)
+}
+
+/// Checks the values under the names of `BESIDE`. The later writes follow each other, and the first one is before the
+/// plan. So the answered writes have a copy up to the moment of the restore, and no key has one from there on.
+fn judge_copies(reply: &str, has_copies: bool, answered: &[bool], copies: &[Value]) -> Result<()> {
+    let mut is_after_restore = !has_copies;
+    for (at, value) in copies.iter().map(Value::text).enumerate() {
+        let is_answered = at.checked_sub(UNWRITTEN).and_then(|write| answered.get(write));
+        let allowed = match is_answered {
+            None => vec![NIL],
+            Some(_) if is_after_restore => vec![NIL],
+            Some(true) if at == UNWRITTEN => vec![PAST[at % 3]],
+            Some(_) => vec![PAST[at % 3], NIL],
+        };
+        if !allowed.contains(&value.as_str()) {
+            let found = format!("{value} beside key {at}, instead of {}", allowed.join(" or "));
+            return Err(Violation::Restore { reply: reply.to_owned(), found });
+        }
+        is_after_restore |= is_answered == Some(&true) && value != PAST[at % 3];
+    }
+    Ok(())
 }

@@ -135,7 +135,13 @@ impl Operator {
             let outcome = match scope {
                 Scope::Mistake => {
                     let own = connect(Random::new(session.random.draw(), 0));
-                    mistake::attempt(&self.roster, own, port, &prefix, "KEEP-LATER")?
+                    mistake::attempt(
+                        &self.roster,
+                        own,
+                        port,
+                        &prefix,
+                        mistake::OPTIONS[restored as usize % 2],
+                    )?
                 }
                 _ => restore::attempt(&self.roster, &mut session, port, scope, &prefix)?,
             };

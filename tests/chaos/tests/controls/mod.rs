@@ -193,6 +193,17 @@ fn restore_that_discards_writes_after_a_mistake_is_found() {
 }
 
 #[test]
+fn restore_that_puts_no_former_value_beside_a_kept_key_is_found() {
+    let _serial = serial(seconds(120));
+    let (cluster, roster) = (cluster::Cluster::start(1), Roster::default());
+    roster.add(cluster.port(0));
+    let attempt =
+        |prefix, option| mistake::attempt(&roster, client(&roster).session, cluster.port(0), prefix, option);
+    assert!(matches!(attempt("right", mistake::OPTIONS[1]), Ok(restore::Outcome::Restored)));
+    assert_found(attempt("wrong", "KEEP-LATER BESIDE elsewhere:"), "(nil) beside key 30, instead of past");
+}
+
+#[test]
 fn run_without_faults_proves_nothing() {
     assert_found(Summary::default().prove(false), "no fault was done");
 }

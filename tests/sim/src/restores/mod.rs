@@ -7,8 +7,8 @@
 //! swap, from the log or the backups. Some orders overlap, and some wait for a follower that lags. Either node may
 //! crash. `mistakes.rs` adds flushes and `KEEP-LATER`.
 //!
-//! Not simulated: `BEFORE-WRITE`, `BACKUP`, restores in groups, functions, rights, clients that write to a spare
-//! database, and faults of the disk that holds the undo.
+//! Not simulated: `BEFORE-WRITE`, `BACKUP`, `BESIDE`, restores in groups, functions, rights, clients that write to a
+//! spare database, and faults of the disk that holds the undo.
 
 mod eras;
 mod judge;
