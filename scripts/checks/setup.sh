@@ -122,7 +122,8 @@ authority_of() {
 
 # runs_what_is_installed HOST UNIT
 runs_what_is_installed() {
-    on "$1" "maps=/proc/\$(systemctl show --value -p MainPID $2)/maps; grep -q libredisraft \$maps; ! grep '/usr/.*deleted' \$maps"
+    on "$1" "process=/proc/\$(systemctl show --value -p MainPID $2); [ \$process/exe -ef /usr/bin/$product-server ]
+        grep -q 'libredisraft.so\$' \$process/maps"
 }
 
 echo "== The README's lines"
