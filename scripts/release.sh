@@ -26,7 +26,7 @@ checks() {
     cat <<'END'
 artefacts gate 15
 packages gate 15
-setup gate 10
+setup gate 20
 suite gate 20
 upgrade gate 10
 matrix-installed gate 25
@@ -46,6 +46,8 @@ END
         [[ $server = redis-8.8 || $server = valkey-9.1 ]] || echo "matrix-$server long-checks 25"
     done
     cat <<'END'
+setup-valkey long-checks 20
+setup-upgrade long-checks 25
 sanitizer-redis long-checks 70
 sanitizer-valkey long-checks 70
 client-suites long-checks 15
@@ -112,6 +114,16 @@ with_artefacts() {
     "$@"
 }
 
+# play_year [valkey]
+play_year() {
+    scripts/checks/setup.sh "$artefacts"/redis-raft_*_amd64.deb "$@"
+}
+
+play_year_after_upgrade() {
+    local former
+    former="$(scripts/build/released-package.sh)" && FORMER_PACKAGE="$former" play_year
+}
+
 # search_seeds FIRST. Without MINUTES the run is so long that it must reach every rare event. For the rarest events it
 # needs the kept seeds.
 search_seeds() {
@@ -152,7 +164,9 @@ run_check() {
     matrix-*) PROPTEST_RNG_SEED=1 scripts/checks/matrix.sh "${1#matrix-}" ;;
     artefacts) scripts/build/artefacts.sh ;;
     packages) with_artefacts scripts/checks/try-package.sh manual notices bookworm trixie valkey upgrades tarball image compose ;;
-    setup) with_artefacts scripts/checks/setup.sh "$artefacts"/redis-raft_*_amd64.deb ;;
+    setup) with_artefacts play_year ;;
+    setup-valkey) with_artefacts play_year valkey ;;
+    setup-upgrade) with_artefacts play_year_after_upgrade ;;
     seeds) search_seeds "$first" ;;
     properties)
         echo "FIRST_SEED=$first"

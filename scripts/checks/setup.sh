@@ -2,7 +2,7 @@
 # scripts/checks/setup.sh PACKAGE [valkey]: plays a year on machines with systemd, by the lines of the README and the manual.
 # A counter and a Celery work through a gateway, while all machines upgrade and reboot at once, all nodes are replaced, the
 # authority changes, and all nodes are lost and come back from an S3 server. It also follows the way by hand. With
-# FORMER_PACKAGE, the .deb of the last release, that release sets the cluster up.
+# FORMER_PACKAGE, the .deb of scripts/build/released-package.sh, the last release sets the cluster up.
 # PACKAGE is the .deb of scripts/package.sh. The machines have Debian 12 and Redis, or Debian 13 and Valkey. It needs root.
 set -Eeuo pipefail
 [ -f "${1:-}" ] || { echo "usage: $0 PACKAGE [valkey]" >&2 && exit 2; }

@@ -204,21 +204,6 @@ try_podman() {
     isolated bash -c "$(as_script podman_trial)" - "$artefacts"/*.oci.tar "$work" "$load" "$run" "$run_with_file"
 }
 
-# released_package VERSION: as that release has described it, with a development build of its module, and empty programs.
-released_package() {
-    local built="$scratch/$1/target/release" file
-    scripts/checks/upgrade.sh --build "$1"
-    mkdir -p "$built/generated" "$work/released"
-    git archive "$(commit_of "$1")" | tar -x -C "$scratch/$1"
-    install -s "target/released/$1/libredisraft.so" "$built/"
-    for file in raftlog-tool redis-raft redis-raft-sandbox; do cp /bin/true "$built/$file"; done
-    grep -o 'generated/[^"]*' "$scratch/$1/Cargo.toml" | while read -r file; do
-        install -D -m 644 /dev/null "$built/${file/\*/raftlog-tool}"
-    done
-    env -u CARGO_TARGET_DIR target/tools/bin/cargo-deb --quiet --manifest-path "$scratch/$1/Cargo.toml" --package redisraft \
-        --no-build --no-strip --fast --output "$work/released/"
-}
-
 unpack_released_image() {
     [ -e "$scratch/image" ] || unpack_image "oci-archive:$(echo "$artefacts"/*.oci.tar)" "$scratch/image"
 }
@@ -258,7 +243,7 @@ try() {
         ;;
     valkey) boot trixie valkey install ;;
     upgrades)
-        released_package "$LAST_RELEASE"
+        install -D -t "$work/released" "$(scripts/build/released-package.sh)"
         boot trixie redis upgrades
         ;;
     tarball)
