@@ -234,7 +234,7 @@ pub enum UserCommand {
         /// Only add the new password, so that the program sees no error
         #[arg(long)]
         begin: bool,
-        /// Only end all passwords but the newest
+        /// Only end all passwords but the newest. Open connections stay
         #[arg(long, conflicts_with = "begin")]
         finish: bool,
     },

@@ -57,14 +57,20 @@ pub fn run(layout: &Layout, command: &UserCommand, is_dry_run: bool) -> Result<(
             };
             if !begin && !former.is_empty() {
                 admin.end_passwords(name, &former)?;
-                admin.disconnect(name)?;
+                // A server does not know which password a connection has used, and the program has the newest by now.
+                if !finish {
+                    admin.disconnect(name)?;
+                }
             }
             admin.conclude(|| {
-                note(&match begin {
-                    true => format!(
+                note(&match (begin, finish) {
+                    (true, _) => format!(
                         "The former passwords are valid until `redis-raft user rotate {name} --finish`."
                     ),
-                    false => format!("Only the newest password of {name} is valid."),
+                    (_, true) => {
+                        format!("Only the newest password of {name} logs in. Open connections stay.")
+                    }
+                    _ => format!("Only the new password of {name} logs in, and its connections are closed."),
                 });
                 login.map_or(Ok(()), |login| print_url(layout, &node, login))
             })
@@ -180,10 +186,11 @@ fn list(ledger: &Ledger, is_wanted: impl Fn(&User) -> bool) -> Result<()> {
     for user in users {
         // The module adds rights to its own commands to every user.
         let is_shown = |it: &&String| {
+            let rule = it.to_ascii_lowercase();
             is_pattern(it)
-                || *it == "off"
-                || it.starts_with(['+', '-', '(']) && !it.starts_with("+raft")
-                || *it == "+raft.tap"
+                || rule == "off"
+                || rule.starts_with(['+', '-', '(']) && !rule.starts_with("+raft")
+                || rule == "+raft.tap"
         };
         let rights = Vec::from_iter(user.rules.iter().filter(is_shown).map(String::as_str)).join(" ");
         say(&format!("{:width$}  {:<9}  {rights}", user.name, user.passwords().count()))?;

@@ -1,6 +1,6 @@
 //! Users, tokens, passwords and authorities are narrow, and end.
 
-use super::lab::Lab;
+use super::lab::{Lab, Program};
 use super::{COUNT, in_lab, three_nodes_and_a_gateway};
 
 /// What a command answers at the gateway of `app`, on a new connection.
@@ -95,9 +95,11 @@ fn programs_are_added_narrowed_rotated_and_removed_without_touching_another() {
 
             let second = lab.run("a", "redis-raft user rotate billing --begin");
             assert_eq!([&billing, &second].map(|url| ask(lab, url, "GET billing:1")), ["paid", "paid"]);
+            let mut program = Program::at(lab, &second);
+            assert_eq!([program.call("MULTI"), program.call("GET billing:1")], ["OK", "QUEUED"]);
             lab.run("a", "redis-raft user rotate billing --finish");
             lab.wait_for("app", &format!("redis-cli -u {billing} PING 2>&1"), "WRONGPASS");
-            assert_eq!(ask(lab, &second, "GET billing:1"), "paid");
+            assert_eq!([ask(lab, &second, "GET billing:1"), program.call("EXEC")], ["paid", "paid"]);
             let third = lab.run("a", "redis-raft user rotate billing");
             lab.wait_for("app", &format!("redis-cli -u {second} PING 2>&1"), "WRONGPASS");
             assert_eq!(ask(lab, &third, "GET billing:1"), "paid");
@@ -110,7 +112,8 @@ fn programs_are_added_narrowed_rotated_and_removed_without_touching_another() {
             let id = token_id(lab, "billing");
             lab.run("a", &format!("redis-raft user remove billing; redis-raft token revoke {id}"));
             lab.wait_for("app", &format!("redis-cli -u {third} PING 2>&1"), "WRONGPASS");
-            assert!(!lab.run("a", "redis-raft user list").contains("billing"));
+            let listed = lab.run("a", "redis-raft user list").to_lowercase();
+            assert!(!listed.contains("billing") && !listed.contains("+raft.shutdown"), "{listed}");
             assert_eq!((ask(lab, &app, "INCR visits"), lab.files("app")), ("2".into(), gateway));
         },
     );

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufRead, BufReader, Lines, Write};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 
 use cluster::machine::{Machine, name_machines};
 use cluster::{PATIENCE, module_library, redis_server, wait_for};
@@ -139,5 +140,32 @@ impl Drop for Lab {
         for pid in processes_where(|process| leads_into(&process.join("cwd"), self.home.path())) {
             drop(signal("KILL", &pid));
         }
+    }
+}
+
+/// A program with one connection to the gateway of `app`. redis-cli connects again without a word, but it
+/// then loses an open transaction.
+pub struct Program {
+    process: Child,
+    replies: Lines<BufReader<ChildStdout>>,
+}
+
+impl Program {
+    pub fn at(lab: &Lab, url: &str) -> Program {
+        let mut shell = lab.shell("app", &format!("exec redis-cli --no-auth-warning -u {url} 2>&1"));
+        let mut process = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let replies = BufReader::new(process.stdout.take().unwrap()).lines();
+        Program { process, replies }
+    }
+
+    pub fn call(&mut self, line: &str) -> String {
+        writeln!(self.process.stdin.as_ref().unwrap(), "{line}").unwrap();
+        self.replies.next().unwrap().unwrap()
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }

@@ -1,40 +1,11 @@
 //! A new process takes a gateway's address over, as at `systemctl reload` and at an upgrade of a package.
 
-use std::io::{BufRead, BufReader, Lines, Write};
-use std::process::{Child, ChildStdout, Stdio};
-
 use cluster::{PATIENCE, wait_for};
 
-use super::lab::Lab;
+use super::lab::{Lab, Program};
 use super::{COUNT, in_lab};
 
 const RELOAD: &str = "redis-raft reload-gateway";
-
-/// A program with one connection to the gateway.
-struct Program {
-    process: Child,
-    replies: Lines<BufReader<ChildStdout>>,
-}
-
-impl Program {
-    fn start(lab: &Lab) -> Program {
-        let mut shell = lab.shell("app", "exec redis-cli --no-auth-warning -u URL 2>&1");
-        let mut process = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let replies = BufReader::new(process.stdout.take().unwrap()).lines();
-        Program { process, replies }
-    }
-
-    fn call(&mut self, line: &str) -> String {
-        writeln!(self.process.stdin.as_ref().unwrap(), "{line}").unwrap();
-        self.replies.next().unwrap().unwrap()
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
-    }
-}
 
 fn node_and_gateway(lab: &mut Lab) {
     lab.run("a", "redis-raft init a");
@@ -57,11 +28,10 @@ fn wait_for_processes(lab: &mut Lab, count: usize) {
 fn programs_keep_their_connections_when_a_gateway_is_reloaded() {
     in_lab("programs_keep_their_connections_when_a_gateway_is_reloaded", &["a", "app"], |lab| {
         node_and_gateway(lab);
-        let (mut first, first_pid) = (Program::start(lab), serving_pid(lab));
-        // redis-cli connects again without a word, but the transaction would be gone.
+        let (mut first, first_pid) = (Program::at(lab, &lab.url), serving_pid(lab));
         assert_eq!([first.call("MULTI"), first.call("INCR visits")], ["OK", "QUEUED"]);
         lab.run("app", RELOAD);
-        let (mut second, second_pid) = (Program::start(lab), serving_pid(lab));
+        let (mut second, second_pid) = (Program::at(lab, &lab.url), serving_pid(lab));
         assert_eq!([second.call("MULTI"), second.call("INCR visits")], ["OK", "QUEUED"]);
         lab.run("app", RELOAD);
         let third_pid = serving_pid(lab);
@@ -105,7 +75,7 @@ fn failed_reload_changes_nothing_and_no_program_stays_at_a_useless_process() {
 
         // At the new process, the id would send this cache's invalidations to another client.
         let (mut cache, mut target, mut other) =
-            (Program::start(lab), Program::start(lab), Program::start(lab));
+            (Program::at(lab, &lab.url), Program::at(lab, &lab.url), Program::at(lab, &lab.url));
         assert_eq!(cache.call(&format!("CLIENT TRACKING ON REDIRECT {}", target.call("CLIENT ID"))), "OK");
         assert_eq!(other.call("INCR visits"), "2");
         lab.run("app", RELOAD);
