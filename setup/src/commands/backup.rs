@@ -312,11 +312,12 @@ fn choose(member: &mut Member, place: &str, arguments: &BackupArguments) -> Resu
         let remote =
             Remote::of(place, known.clone().unwrap_or_else(|| fresh.encryption()), present.as_ref())?;
         let store = Store::open(layout, &remote)?;
-        if let Err(error) = store.check_secret() {
+        if !store.fits_secret()? {
             // Another machine may have been first, and have copied already.
             if newest(&member.admin.view()?.ledger).map(number_of) != record.map(number_of) {
                 continue;
             }
+            let error = store.has_another_secret();
             return Err(format!("{error}\nTo go on with an earlier copy, give its secret with --secret"));
         }
         if arguments.dry_run {

@@ -177,7 +177,7 @@ pub fn plan_new_node(plan: &mut Plan, layout: &Layout, node: &Node, module: &Pat
     let ips = ports::listening_ips(&node.address, &node.cluster.seeds);
     if ips.iter().any(|ip| ip.is_unspecified()) {
         note(&format!(
-            "Here {} is a loopback address, or none of this machine, so the node listens on all addresses.",
+            "The node listens on all addresses, because this machine cannot tell which of them {} means to the others.",
             node.address.host
         ));
     }

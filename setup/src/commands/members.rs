@@ -73,7 +73,7 @@ pub fn in_status(status: &Reply) -> std::result::Result<Vec<Member>, Failure> {
     let members: Vec<_> =
         status.field("members").iter().flat_map(|it| it.elements()).filter_map(member).collect();
     match members.is_empty() {
-        true => Err(Failure::Refused("it has not joined the cluster yet".into())),
+        true => Err(Failure::Refused("it is no member: it has not joined yet, or it was removed".into())),
         false => Ok(members),
     }
 }

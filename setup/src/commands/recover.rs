@@ -116,12 +116,13 @@ pub fn run(layout: &Layout, arguments: &RecoverArguments) -> Result<()> {
             log.display()
         ));
     }
-    service.wait_until(arguments.timeout, || match ask(source) {
+    let is_recovered = service.wait_only_until(arguments.timeout, || match ask(source) {
         Ok(theirs) if theirs.has_leader && theirs.cluster_id != own.cluster_id => Ok(()),
         // A node without a log knows only its own password.
         Err(failure) if !failure.is_wrong_login() => Err(format!("{} {failure}", source.short())),
         _ => Err(format!("{0} is not recovered: run `redis-raft recover {0}` there", source.short())),
     })?;
+    is_recovered.map_err(|reasons| format!("{reasons}\nNothing has changed on this machine."))?;
     service.stop_node_now()?;
     let directory = Directory::at(&log);
     let aside = directory.unused_name("before-recovery", None);
@@ -194,10 +195,12 @@ fn recover(layout: &Layout, node: &Node, service: &mut Service, log: &Path, time
     }
     note(String::from_utf8_lossy(&output.stdout).trim());
     start(layout, node, service, timeout)?;
-    note(
-        "\nLet new machines join. Each gateway restarts by its timer, within a minute. Keep the lost machines from \
-         starting with their old logs, or they form a second cluster.",
-    );
+    note(&format!(
+        "\nFor each new machine, run `{} token` here, and `redis-raft join TOKEN --address HOST` there. Each gateway \
+         restarts by its timer, within a minute. Keep the lost machines from starting with their old logs, or they \
+         form a second cluster.",
+        layout.program()
+    ));
     Ok(())
 }
 

@@ -50,11 +50,11 @@ pub fn run(layout: &Layout) -> Result<()> {
     let (server, pid) = (programs::find_server(layout)?, fs::read(&layout.gateway_pid));
     let mut service = Service::gateway(layout, &server);
     service.spawn(&["--bind", &starting.address.host])?;
-    let ready = service.wait_until(TIMEOUT_S, || {
+    let ready = service.wait_only_until(TIMEOUT_S, || {
         let checked = starting.administer(layout).and_then(|mut new| new.call(&["RAFT.HEALTH"]).map(|_| new));
         checked.map_err(|failure| format!("the new process {failure}"))
     });
-    let switched = ready.and_then(|mut new| {
+    let switched = ready.flatten().and_then(|mut new| {
         let running = configured.administer(layout);
         running
             .and_then(|mut running| switch(&mut running, &mut new, &bind.join(" "), &former.address.host))

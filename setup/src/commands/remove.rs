@@ -77,6 +77,11 @@ pub fn run(layout: &Layout, host: &Address, is_dry_run: bool) -> Result<()> {
             "{0} is removed, and has no login. `redis-raft reset` on {0} deletes its files.",
             target.short()
         ));
+        note(&format!(
+            "The members are {}. To add another, run `redis-raft token` here, and `redis-raft join TOKEN --address HOST` \
+             on the new machine.",
+            address::listed(&view.members)
+        ));
         upkeep::note_remarks(&view, &name);
         note_derived_passwords(&view);
         backup::note_removal(layout);
@@ -94,7 +99,10 @@ fn choose(host: &Address, known: &[Address]) -> Option<Address> {
 /// A node cannot remove itself, because it would learn the key of the new authority.
 fn wait_for_own_removal(node: &Node) -> Result<()> {
     let (started, host) = (Instant::now(), node.address.short());
-    note(&format!("This machine is {host}, so another node must run this command. Waiting for that."));
+    note(&format!(
+        "This machine is {host}, so another node must run this command. Waiting {} s, in case all nodes were sent it.",
+        2 * PATIENCE.as_secs()
+    ));
     while started.elapsed() < PATIENCE * 2 {
         let health = node.connect().and_then(|mut connection| connection.call(&["RAFT.HEALTH"]));
         if matches!(health, Err(Failure::Refused(reason)) if reason.contains("removed")) {
@@ -124,7 +132,7 @@ fn remove_member(node: &Node, admin: &mut Admin, target: &Address, is_trial: boo
             Some((Ok(_), _)) if is_trial => return Ok(()),
             Some((Ok(_), _)) => format!("the node {} has not learned of the removal", node.address),
             Some((Err(failure), leader)) => format!("the leader {leader} {failure}"),
-            None => format!("the node {} hears no leader", node.address),
+            None => format!("the node {} hears no leader: `redis-raft status` says what to do", node.address),
         };
         if started.elapsed() > PATIENCE {
             return Err(reason);

@@ -118,7 +118,8 @@ impl<'a> Plan<'a> {
             self.write(item).map_err(|error| failed(&item.path, &error))?;
         }
         let files = self.items.iter().filter(|item| matches!(item.content, Content::Text { .. }));
-        let files: Vec<_> = files.map(|item| format!("\n    {}", item.path.display())).collect();
+        let mut files: Vec<_> = files.map(|item| format!("\n    {}", item.path.display())).collect();
+        files.dedup();
         if !files.is_empty() {
             note(&format!("Wrote:{}", files.concat()));
         }

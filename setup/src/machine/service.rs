@@ -122,13 +122,27 @@ impl<'a> Service<'a> {
     }
 
     /// Repeats `attempt` until it succeeds, and shows why it fails meanwhile.
-    pub fn wait_until<T>(&mut self, timeout: u64, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    pub fn wait_until<T>(&mut self, timeout: u64, attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        self.wait_only_until(timeout, attempt)?.map_err(|reasons| {
+            format!(
+                "{reasons}\nThe server goes on trying. Repeat this command to wait again.{}",
+                self.log_end()
+            )
+        })
+    }
+
+    /// Like [`Service::wait_until`], for a caller that gives up. The inner error has the reasons at the timeout.
+    pub fn wait_only_until<T>(
+        &mut self,
+        timeout: u64,
+        mut attempt: impl FnMut() -> Result<T>,
+    ) -> Result<Result<T>> {
         let started = Instant::now();
         // The latest is last. A node that tries again and again alternates between "is joining" and the true cause.
         let mut reasons: Vec<String> = Vec::new();
         loop {
             let reason = match attempt() {
-                Ok(result) => return Ok(result),
+                Ok(result) => return Ok(Ok(result)),
                 Err(reason) => reason,
             };
             self.check_child()?;
@@ -140,11 +154,8 @@ impl<'a> Service<'a> {
                 reasons.push(reason);
             }
             if started.elapsed().as_secs() >= timeout && !reasons.is_empty() {
-                return Err(format!(
-                    "after {timeout} s, {}\nThe server goes on trying. Repeat this command to wait again.{}",
-                    reasons[reasons.len().saturating_sub(2)..].join("\nand "),
-                    self.log_end()
-                ));
+                let latest = reasons[reasons.len().saturating_sub(2)..].join("\nand ");
+                return Ok(Err(format!("after {timeout} s, {latest}")));
             }
             // Reasons with a count in them would fill the screen.
             std::thread::sleep(if reasons.len() < 5 { POLL } else { NOTABLE });

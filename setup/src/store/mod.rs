@@ -184,19 +184,19 @@ impl<'a> Store<'a> {
         text.map(|text| SealedTrust::decode(&text).ok_or_else(unknown)).transpose()
     }
 
-    fn has_another_secret(&self) -> String {
+    pub fn has_another_secret(&self) -> String {
         format!("the copy in {} has another secret, or its files {TRUST_FILE} are damaged", self.remote.place)
     }
 
-    /// Fails if the place has a copy with another secret, which a second one would spoil.
-    pub fn check_secret(&self) -> Result<()> {
+    /// Whether the place has no copy, or one with this secret. A copy with another secret would be spoilt by this one.
+    pub fn fits_secret(&self) -> Result<bool> {
         let paths = self.trust_files()?;
         for path in &paths {
             if self.read_trust(path)?.is_some() {
-                return Ok(());
+                return Ok(true);
             }
         }
-        if paths.is_empty() { Ok(()) } else { Err(self.has_another_secret()) }
+        Ok(paths.is_empty())
     }
 
     /// Writes a file, and deletes it.
