@@ -114,14 +114,14 @@ with_artefacts() {
     "$@"
 }
 
-# play_year [valkey]
+# play_year redis|valkey
 play_year() {
-    scripts/checks/setup.sh "$artefacts"/redis-raft_*_amd64.deb "$@"
+    scripts/checks/setup.sh "$artefacts"/redis-raft_*_amd64.deb "$1"
 }
 
 play_year_after_upgrade() {
     local former
-    former="$(scripts/build/released-package.sh)" && FORMER_PACKAGE="$former" play_year
+    former="$(scripts/build/released-package.sh)" && FORMER_PACKAGE="$former" play_year redis
 }
 
 # search_seeds FIRST. Without MINUTES the run is so long that it must reach every rare event. For the rarest events it
@@ -164,7 +164,7 @@ run_check() {
     matrix-*) PROPTEST_RNG_SEED=1 scripts/checks/matrix.sh "${1#matrix-}" ;;
     artefacts) scripts/build/artefacts.sh ;;
     packages) with_artefacts scripts/checks/try-package.sh manual notices bookworm trixie valkey upgrades tarball image compose ;;
-    setup) with_artefacts play_year ;;
+    setup) with_artefacts play_year redis ;;
     setup-valkey) with_artefacts play_year valkey ;;
     setup-upgrade) with_artefacts play_year_after_upgrade ;;
     seeds) search_seeds "$first" ;;
