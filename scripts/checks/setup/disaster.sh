@@ -100,7 +100,7 @@ restore_on() {
     on "$1" 'cat >secret' <"$machines/secret"
     line="$(line_of docs/copy-backups.md --from | sed "s/a b c/$*/")"
     type_at "$1" "if $line; then false; fi"
-    type_at "$1" "${line/store:bucket\/redis/$(advised 'last upload' | sort -k 4 | awk 'END { print $1 }')}"
+    type_at "$1" "${line/store:bucket\/redis/$(advised 'last upload' | awk 'END { print $1 }')}"
     grep -q 'last saved at 20' <<<"$said"
     at_once 'redis-raft join TOKEN' "${@:2}"
     eventually is_healthy "$1"

@@ -50,7 +50,7 @@ fn tidy(layout: &Layout) -> Result<()> {
 pub fn too_late() -> String {
     format!(
         "this machine's cluster exists, so nothing is restored. If an earlier run has restored it, leave out --from. \
-         Otherwise see \"Start again\" in {PAGE}"
+         Otherwise delete it by `redis-raft reset`: see \"Start again\" in {PAGE}"
     )
 }
 

@@ -28,8 +28,8 @@ use std::{env, fs};
 use nix::unistd::User;
 use tempfile::TempDir;
 
-use crate::Result;
 use crate::machine::layout::Layout;
+use crate::{Result, note};
 
 /// The remote that encrypts, as rclone's messages name it.
 const ENCRYPTED: &str = "encrypted-copy";
@@ -223,6 +223,31 @@ impl<'a> Store<'a> {
         }
     }
 
+    /// When each folder last got a dump or entries, in UTC, and its name. The latest comes last. Notes do not count,
+    /// because the nodes keep the [`Trust`] of former folders up to date too.
+    fn last_uploads(&self) -> Result<Vec<(String, String)>> {
+        let list =
+            "TZ=UTC store lsf --files-only --recursive --use-server-modtime --exclude '*.note' --format tp";
+        let listed = output(self.bash().args(["-c", &format!(". ./store.sh; {list} {ENCRYPTED}:")]), b"")?;
+        let mut last = BTreeMap::<String, String>::new();
+        for (time, path) in listed.iter().flat_map(|it| it.lines()).filter_map(|line| line.split_once(';')) {
+            if let Some(folder) = path.split('/').next().filter(|name| is_folder(name)) {
+                let latest = last.entry(folder.into()).or_default();
+                *latest = time.max(latest.as_str()).into();
+            }
+        }
+        let mut uploads = Vec::from_iter(last.into_iter().map(|(folder, time)| (time, folder)));
+        uploads.sort();
+        Ok(uploads)
+    }
+
+    fn describe(&self, uploads: &[(String, String)]) -> String {
+        let line = |(time, folder): &(String, String)| {
+            format!("\n    {} (last upload of data: {time} UTC)", self.remote.below(folder))
+        };
+        uploads.iter().map(line).collect()
+    }
+
     /// The folder of the only cluster, or the `wanted` one, and the latest trust that its nodes have saved.
     pub fn find_cluster(&self, wanted: Option<&str>, secret: &Secret) -> Result<(String, Trust)> {
         let (place, mut found) = (&self.remote.place, BTreeMap::<String, Vec<SealedTrust>>::new());
@@ -237,14 +262,18 @@ impl<'a> Store<'a> {
         }
         // The newest folder may be that of an empty cluster, or of a trial.
         if found.len() > 1 {
-            let choice = |folder: &String| {
-                let times = ["lsf", "--files-only", "--recursive", "--use-server-modtime", "--format", "t"];
-                let listed = self.rclone(&[&times[..], &[&format!("{ENCRYPTED}:{folder}")]].concat(), b"")?;
-                let last = listed.unwrap_or_default().lines().max().unwrap_or_default().to_owned();
-                Ok(format!("\n    {} (last upload: {last})", self.remote.below(folder)))
-            };
-            let choices = found.keys().map(choice).collect::<Result<String>>()?;
+            let choices = self.describe(&self.last_uploads()?);
             return Err(format!("{place} has copies of several clusters. Give one to --from:{choices}"));
+        }
+        if let Some(wanted) = wanted.filter(|_| !found.is_empty()) {
+            let uploads = self.last_uploads()?;
+            let later = uploads.iter().position(|(_, folder)| folder == wanted).map_or(0, |own| own + 1);
+            if later < uploads.len() {
+                note(&format!(
+                    "Other folders have later backups than {wanted}:{}",
+                    self.describe(&uploads[later..])
+                ));
+            }
         }
         // A node that lags may save a former authority later than the others save the new one, which has more links.
         let latest = |(folder, all): (String, Vec<SealedTrust>)| {

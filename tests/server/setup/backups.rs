@@ -170,8 +170,14 @@ fn new_machines_get_keys_users_settings_and_trust_from_the_copy() {
         assert!(said.contains("can read and delete the backups in store:bucket/redis"), "{said}");
         give_remote(lab, "c");
         let restore = restore.replace("a b", "c");
-        refuses(lab, "c", &restore, "has copies of several clusters");
         let folder = lab.run("c", "ls b/backups | grep ^raft-");
+        let former = lab.run("c", &format!("ls bucket/redis | grep -vx {folder}"));
+        // A node that has outlived a recovery keeps the trust in the former folder up to date.
+        lab.run("c", &format!("touch -d tomorrow bucket/redis/{former}/*/trust*"));
+        let (code, _, said) = lab.outcome("c", &typed("c", &restore));
+        assert!(code == Some(1) && said.lines().last().unwrap().contains(&folder), "{said}");
+        let of_former = restore.replace(" --secret", &format!("/{former} --secret"));
+        assert!(run(lab, "c", &format!("{of_former} --dry-run 2>&1")).contains("have later backups"));
         ["a", "b"].iter().for_each(|host| lose(lab, host));
 
         // A gateway that knows none of the new names needs a token, and the program keeps its URL all the same.
