@@ -27,6 +27,9 @@ pub fn run(layout: &Layout, arguments: &[OsString]) -> Result<()> {
     } else if let Some(gateway) = Gateway::read(layout)? {
         match (gateway.connect(), gateway::own_login(layout)) {
             (Err(failure @ Failure::Refused(_)), Ok(own)) => {
+                if failure.is_wrong_login() {
+                    note(&gateway::ended_url(layout));
+                }
                 let user = &gateway.program.user;
                 note(&format!(
                     "To {user} the gateway {failure}\nGoing on as its own user, for RAFT.HEALTH and INFO."

@@ -57,7 +57,9 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
     if running.as_ref().is_none_or(|running| running.port != port) {
         ports::check_free(&[Ipv4Addr::LOCALHOST.into()], port, "choose another with --port")?;
     }
-    let (mut wanted, first, given) = choose_logins(&token, program, present.zip(Gateway::read(layout)?))?;
+    let former = Gateway::read(layout)?;
+    let former_login = former.as_ref().map(|it| it.program.clone());
+    let (mut wanted, first, given) = choose_logins(&token, program, present.zip(former))?;
     let (first, gateway) = (Gateway::new(port, first), Gateway::new(port, given));
     wanted.address = gateway.address.clone();
 
@@ -99,6 +101,13 @@ pub fn run(layout: &Layout, arguments: &GatewayArguments) -> Result<()> {
     service.note_boot();
     timer::enable(layout)?;
     note_plain_server(layout);
+    if former_login
+        .is_some_and(|login| login != gateway.program && Gateway::new(port, login).connect().is_ok())
+    {
+        note(
+            "\nThe URL that this gateway has printed before stays valid, so the programs that have it need no change.",
+        );
+    }
     let saved = (first.program == gateway.program).then(|| gateway::url_file(layout));
     let saved = saved.map(|file| format!(" It is also in {}.", file.display())).unwrap_or_default();
     note(&format!("\nGive your programs this URL, which has a password.{saved}\n"));
@@ -161,8 +170,9 @@ fn redeem(token: &Token, program: &str) -> Result<(News, Login, Login)> {
             (login(&ledger::name(GATEWAY, token.id().unwrap_or_default()), own), login(program, other))
         }
     };
-    // The program's password may have been rotated since.
-    members::ask_seeds(&news.members, &token.trusted, &program, |_, _| Ok(()))?;
+    members::ask_seeds(&news.members, &token.trusted, &program, |_, _| Ok(())).map_err(|error| {
+        format!("{error}\nA token also ends when its user {} is rotated or removed.", program.user)
+    })?;
     Ok((news, gateway, program))
 }
 

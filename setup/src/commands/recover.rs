@@ -63,7 +63,9 @@ pub fn run(layout: &Layout, arguments: &RecoverArguments) -> Result<()> {
         return say("This node's cluster has a leader, so nothing needs a recovery here.");
     }
     if own.cluster_id.is_none() {
-        return say("This node has no log. It joins by itself once a node that has one is recovered.");
+        return say(
+            "This node has no log. Unless it was removed, it joins by itself once a node that has one is recovered.",
+        );
     }
     let members = node.connect().and_then(|mut connection| members::list(&mut connection)).map_err(failed)?;
     let members: Vec<_> = members.into_iter().map(|member| member.address).collect();

@@ -5,7 +5,7 @@ use redisraft_resp::Reply;
 use super::admin::Admin;
 use super::upkeep;
 use crate::connection::{Connection, Failure};
-use crate::files::gateway::Gateway;
+use crate::files::gateway::{self, Gateway};
 use crate::files::node::Node;
 use crate::machine::layout::Layout;
 use crate::{Result, note, say};
@@ -67,9 +67,26 @@ fn of_gateway(layout: &Layout) -> Result<()> {
     let gateway = Gateway::read(layout)?.ok_or(
         "this machine has neither a node nor a gateway: run `redis-raft init`, `join` or `gateway` first",
     )?;
-    let health = gateway.connect().and_then(|mut connection| connection.call(&["RAFT.HEALTH"]));
-    health.map_err(|failure| format!("the gateway {} {failure}", gateway.address))?;
-    say(&format!("The gateway {} serves. `redis-raft status` on a node shows the cluster.", gateway.address))
+    // The gateway's own user outlives the rotations of its programs. A gateway of release 0.6.0 has none.
+    let connection = match gateway::own_login(layout) {
+        Ok(own) => Connection::plain(&gateway.address).and_then(|connection| connection.log_in(&own)),
+        Err(_) => gateway.connect(),
+    };
+    connection.and_then(|mut connection| connection.call(&["RAFT.HEALTH"])).map_err(|failure| {
+        format!(
+            "the gateway {} {failure}\nIf all nodes have new names, run `{} gateway` with a new token.",
+            gateway.address,
+            layout.program()
+        )
+    })?;
+    say(&format!(
+        "The gateway {} serves. `redis-raft status` on a node shows the cluster.",
+        gateway.address
+    ))?;
+    if gateway.connect().is_err_and(|failure| failure.is_wrong_login()) {
+        say(&gateway::ended_url(layout))?;
+    }
+    Ok(())
 }
 
 /// The module's reply, with the paths of this machine.

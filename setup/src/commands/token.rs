@@ -129,8 +129,14 @@ fn list(view: &View) -> Result<()> {
         }
     }
     for gateway in ledger.records(GATEWAY) {
-        let state = left(gateway.id()).unwrap_or("expired, logins valid".into());
         let program = gateway.value("program").unwrap_or_default();
+        // A rotation or the removal of the user ends the token's URL, without which no gateway is set up.
+        let has_url =
+            ledger.user(program).zip(gateway.value("password")).is_some_and(|(user, rule)| user.has(rule));
+        let state = match has_url {
+            true => left(gateway.id()).unwrap_or("expired, logins valid".into()),
+            false => "URL ended, gateways on".into(),
+        };
         say(&format!("{}  {state:23}  gateways, and the user {program}", gateway.id()))?;
     }
     Ok(())

@@ -39,6 +39,15 @@ pub fn url_file(layout: &Layout) -> PathBuf {
     layout.keys.join("gateway.url")
 }
 
+/// What to tell an operator when the saved URL no longer logs in.
+pub fn ended_url(layout: &Layout) -> String {
+    format!(
+        "The URL in {} has ended, as at a rotation of its user. `redis-raft cli` uses it, and `redis-raft gateway` with a \
+         new token replaces it.",
+        url_file(layout).display()
+    )
+}
+
 pub fn authorities_file(layout: &Layout) -> PathBuf {
     layout.keys.join("gateway-ca.crt")
 }

@@ -115,6 +115,12 @@ fn programs_are_added_narrowed_rotated_and_removed_without_touching_another() {
             let listed = lab.run("a", "redis-raft user list").to_lowercase();
             assert!(!listed.contains("billing") && !listed.contains("+raft.shutdown"), "{listed}");
             assert_eq!((ask(lab, &app, "INCR visits"), lab.files("app")), ("2".into(), gateway));
+
+            // A rotation ends the URL that the gateway has saved, and the tokens that have not been used yet.
+            lab.run("a", "redis-raft token --gateway; redis-raft user rotate app");
+            assert_eq!(lab.run("a", "redis-raft token list").matches("URL ended").count(), 2);
+            lab.wait_for("app", "redis-raft status && echo healthy", "replaces it.\nhealthy");
+            lab.refuses("app", "redis-raft gateway TOKEN", "its user app is rotated");
         },
     );
 }
