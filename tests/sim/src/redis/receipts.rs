@@ -32,6 +32,7 @@ impl Server {
     pub(super) fn takes_tag(&mut self, id: u64, request: &Request, turn: &mut Turn) -> bool {
         if !std::mem::take(&mut self.connections.get_mut(&id).expect("it asks").follows_tag) {
             let arrival = Arrival { is_repeated: false, is_nested: self.script.is_some() };
+            self.check_effects(turn);
             self.forwarding(turn, |all, host| all.nodes.arrive(host, id, || arrival));
         }
         match &request.step {
@@ -129,7 +130,14 @@ impl Server {
         true
     }
 
+    fn check_effects(&mut self, turn: &mut Turn) {
+        if self.script.is_none() {
+            self.forwarding(turn, |all, host| all.nodes.check_effects(host));
+        }
+    }
+
     pub(super) fn delimit_ended(&mut self, turn: &mut Turn) {
+        self.check_effects(turn);
         let is_nested = self.script.is_some();
         self.forwarding(turn, |all, host| all.nodes.delimit_ended(host, is_nested));
     }

@@ -4,7 +4,7 @@
 //! the sender puts them into a new batch. That keeps long replies out of the log, and gives back-pressure.
 
 mod delimiters;
-mod oversized;
+mod effects;
 mod receipts;
 mod trailers;
 
@@ -16,7 +16,7 @@ use crate::command_table::Class;
 use crate::gate::{Admits, Client};
 pub use delimiters::Arrival;
 use delimiters::Progress;
-use oversized::{LastWrite, has_too_many_words};
+use effects::{LastWrite, has_too_many_words};
 use receipts::Issuer;
 pub(super) use receipts::LONG_BATCH_BYTES;
 use redisraft_model::limits::WHOLE_TURN_BYTES;

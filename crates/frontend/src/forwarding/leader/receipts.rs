@@ -7,6 +7,9 @@
 //! The filter counts the commands that were begun, and the replies are copied from the socket's output. A command that
 //! is counted but has no reply is of unknown outcome, whatever the reason is.
 //!
+//! A command that has ended without moving the replication stream counts as a read. Its reply is logged only if a later
+//! command of the batch writes. Otherwise the sender repeats it after a failure, in order with all commands behind it.
+//!
 //! Each answer is logged as a bulk string, so its length is in the receipt.
 
 use crate::forwarding::host::{Effect, Fact, Handles, Host};
@@ -45,9 +48,11 @@ pub struct Issuer {
     socket: Option<Socket>,
     /// The length of that copy.
     copied: Option<Length>,
-    /// `seen` counts the commands that have arrived. `begun` counts them up to the last command that may write.
+    /// `seen` counts the commands that have arrived. `begun` counts them up to the last command that may have written.
     seen: usize,
     begun: usize,
+    /// What `begun` was before that command.
+    begun_before: usize,
     /// The last begun command waits inside the module, which calls `wake` when the command runs.
     is_parked: bool,
     /// The last reply may refer to a stored string, which some servers leave out of the size of a client's output.
@@ -76,6 +81,7 @@ impl Issuer {
             copied: socket.map(|socket| copies.begin(socket)),
             seen: 0,
             begun: 0,
+            begun_before: 0,
             is_parked: false,
             may_have_returned_string: false,
             active_since: None,
@@ -102,8 +108,15 @@ impl Issuer {
         self.may_have_returned_string = offset.is_none() || returns_string(name, word);
         (self.seen, self.is_parked) = (self.seen + 1, false);
         if let Some(offset) = offset {
-            self.begun = self.seen;
+            self.begun_before = std::mem::replace(&mut self.begun, self.seen);
             self.active_since.get_or_insert(offset);
+        }
+    }
+
+    /// `command` has ended without an effect. Does nothing unless it is the last command that has come.
+    pub fn count_as_read(&mut self, command: PoisonCommand) {
+        if command == self.poison_command() && self.begun == self.seen && !self.is_parked {
+            self.begun = self.begun_before;
         }
     }
 

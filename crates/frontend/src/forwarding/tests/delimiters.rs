@@ -43,6 +43,35 @@ fn each_command_gets_one_delimiter_and_its_receipt_has_the_length_of_its_output(
 }
 
 #[test]
+fn command_without_an_effect_is_logged_only_before_a_write_of_its_batch() {
+    for (effects, logged) in [
+        ([0, 0], ""),
+        ([20, 0], "1.2.3 1 0 a $4;+a;;\n"),
+        ([0, 20], "1.2.3 2 0 14 $4;+a;;$4;+b;;\n"),
+    ] {
+        let mut server = Server::greeted(Service::Delimited);
+        server.receive(Some(shared_tag(3, 2)), "EVAL", effects[0], "+a\r\n");
+        server.receive(None, "EVAL", effects[1], "+b\r\n");
+        server.forwarding.clone().nodes.check_effects(&mut server);
+        server.offset += 20; // another client writes
+        server.delimited(false);
+        assert_eq!(server.end_turn(), logged);
+        assert!(server.copies.of(SOCKET).is_none());
+    }
+}
+
+#[test]
+fn command_that_waits_counts_as_begun_although_it_has_not_written_yet() {
+    for fact in [Fact::IsInCommand(CLIENT), Fact::IsResuming(CLIENT)] {
+        let mut server = Server { facts: vec![fact], ..Server::greeted(Service::Delimited) };
+        server.receive(Some(shared_tag(3, 1)), "SLOW.WRITE", 0, "");
+        server.forwarding.clone().nodes.check_effects(&mut server);
+        server.offset += 20;
+        assert_eq!(server.end_turn(), "1.2.3 1 0 0 \n");
+    }
+}
+
+#[test]
 fn command_is_not_delimited_while_the_server_may_add_to_its_output() {
     for fact in [Fact::IsInCommand(CLIENT), Fact::IsResuming(CLIENT)] {
         let mut server = Server { facts: vec![fact], ..Server::greeted(Service::Delimited) };

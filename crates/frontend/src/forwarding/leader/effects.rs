@@ -1,10 +1,11 @@
-//! Names a forwarded command whose effects no entry can hold (P16).
+//! Measures what a forwarded command has added to the replication stream.
 //!
-//! The leader undoes such a command by reloading its dataset. The log then shows that the command has had no effect, so
-//! its sender would try it at one leader after the other.
+//! A command that has added nothing needs no receipt. A command whose effects no entry can hold is named to its sender
+//! (P16). The leader undoes such a command by reloading its dataset. The log then shows that the command has had no
+//! effect, so its sender would try it at one leader after the other.
 
 use super::Nodes;
-use crate::forwarding::host::{Effect, Handles, Host};
+use crate::forwarding::host::{Effect, Fact, Handles, Host};
 use redisraft_consensus::limits::MAX_ENTRY_BYTES;
 use redisraft_net::PoisonCommand;
 use redisraft_resp::Limits;
@@ -37,7 +38,14 @@ impl Nodes {
         };
         let most =
             if has_too_many_words { Limits::STREAM.max_args * MIN_WORD_BYTES } else { MAX_ENTRY_BYTES };
-        if host.stream_offset().saturating_sub(offset) > most as u64 {
+        // A command that the server has blocked or postponed may still write.
+        let has_ended = || !host.is(Fact::IsInCommand(client)) && !host.is(Fact::IsResuming(client));
+        if host.stream_offset() == offset && has_ended() {
+            let mut connections = self.connections.borrow_mut();
+            if let Some(issuer) = connections.get_mut(&client).and_then(|found| found.issuer.as_mut()) {
+                issuer.count_as_read(poison_command);
+            }
+        } else if host.stream_offset().saturating_sub(offset) > most as u64 {
             self.connections.borrow_mut().entry(client).and_modify(|found| found.is_barred = true);
             host.carry_out(Effect::ReportPoison(client, poison_command.with_oversized_effects()));
         }
