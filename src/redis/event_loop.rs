@@ -51,6 +51,7 @@ pub fn on_event(ctx: &Ctx, event: Event) {
             group_users::look(state.admin);
             state.admin.sharing.look(ctx, state.admin);
             tickets::look(ctx, state.admin);
+            state.serving.logins.borrow_mut().ask_for_silent();
             restoring::look(ctx, state.admin);
             seal_open_records(ctx, state);
         }

@@ -47,7 +47,11 @@ impl Connections for Serving {
 }
 
 pub fn connected(state: &Serving, client: u64) {
-    state.logins.borrow_mut().connected(client, state.may_share_users());
+    // A certificate may log a client in without a command.
+    match symbols::is_logged_in(client) || api::talks_tls(client) {
+        true => state.logins.borrow_mut().connected(client, state.may_share_users()),
+        false => state.logins.borrow_mut().connected_without_login(client, state.may_share_users()),
+    }
     if state.gateway.is_some() {
         state.gateway_logins.logins.borrow_mut().connected(client);
     }

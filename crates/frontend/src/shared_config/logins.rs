@@ -100,6 +100,19 @@ impl Logins {
         }
     }
 
+    /// As [`Logins::connected`], for a client that must log in first. The question about that login also covers the
+    /// connection. So none is due before the client sends a command, or [`Logins::ask_for_silent`] is called.
+    pub fn connected_without_login(&mut self, client: u64, may_be_shared: bool) {
+        let was_due = self.must_ask;
+        self.connected(client, may_be_shared);
+        self.must_ask = was_due || !self.has_heard;
+    }
+
+    /// Makes a question due if a client has none yet. To be called periodically.
+    pub fn ask_for_silent(&mut self) {
+        self.must_ask |= self.unconfirmed.values().any(|awaited| *awaited == self.asked + 1);
+    }
+
     /// The server is about to try a login.
     pub fn attempts(
         &mut self,
@@ -127,6 +140,7 @@ impl Logins {
     /// The server is about to run a command of this name.
     pub fn sends(&mut self, server: &impl Connections, client: u64, name: &[u8]) {
         let needs_rights = || !WITHOUT_RIGHTS.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+        self.must_ask |= self.unconfirmed.get(&client) == Some(&(self.asked + 1));
         if self.unconfirmed.contains_key(&client) && !Attempt::is_made_by(name) && needs_rights() {
             self.logins.entry(client).or_default().used.extend(server.user_of(client));
         }
@@ -356,6 +370,27 @@ mod tests {
             "AUTH app new, as app, confirm, remove, set app on >new",
         ] {
             assert!(!ends(steps), "{steps}");
+        }
+    }
+
+    #[test]
+    fn client_that_must_log_in_costs_one_question_and_is_unconfirmed_until_its_answer() {
+        let raisers: [fn(&mut Logins); 3] = [
+            |logins| logins.attempts(&Stub(None), CLIENT, &Attempt::Anonymous, true),
+            |logins| logins.sends(&Stub(Some("default")), CLIENT, b"GET"),
+            Logins::ask_for_silent,
+        ];
+        for raise in raisers {
+            let mut logins = Logins::default();
+            logins.confirm(0);
+            logins.connected_without_login(CLIENT, true);
+            assert_eq!(logins.question(), None);
+            raise(&mut logins);
+            assert_eq!((logins.question(), logins.is_confirmed(CLIENT)), (Some(1), false));
+            logins.sends(&Stub(Some("default")), CLIENT, b"GET");
+            logins.ask_for_silent();
+            logins.confirm(1);
+            assert_eq!((logins.question(), logins.is_confirmed(CLIENT)), (None, true));
         }
     }
 
