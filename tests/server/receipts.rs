@@ -7,6 +7,7 @@ use cluster::damage::find_entry;
 use cluster::{Cluster, Connection, Fault, Options, Value, seconds, serial, wait_for};
 
 use crate::forwarding::{receive_all, send_all, wait_outstanding};
+use crate::gateway::{forwarding, ready, setup};
 
 fn options() -> Options {
     let arguments =
@@ -26,7 +27,7 @@ fn client(cluster: &Cluster, node: usize, lines: &[&str]) -> Connection {
 
 /// Waits until the log of `node` has a command that names `key`. The indexes of `INFO raft` cannot show that: they lag,
 /// so the entry of an earlier write could be mistaken for this entry.
-fn wait_logged(cluster: &Cluster, node: usize, key: &str) {
+pub fn wait_logged(cluster: &Cluster, node: usize, key: &str) {
     let (log, argument) = (cluster.log_directory(node), format!("\r\n{key}\r\n"));
     wait_for(key, seconds(60), || find_entry(&log, argument.as_bytes()).is_some());
 }
@@ -175,6 +176,48 @@ fn a_receipt_is_no_data() {
         assert!(!shown.iter().any(|line| line.contains("raft:") || line.contains("receipts")), "{shown:?}");
     }
     assert!(find_entry(&cluster.log_directory(leader), b"raft receipts").is_some());
+}
+
+#[test]
+fn replies_to_commands_that_write_nothing_stay_out_of_the_log() {
+    let _serial = serial(seconds(120));
+    let cluster = forwarding(Options { size: 1, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()));
+    let (mut client, value) = (gateway.connect(), "v".repeat(2000));
+    assert!(client.call(&["SET", "page", &value]).unwrap().is_ok());
+    let script = "EVAL return(redis.call('GET',KEYS[1])) 1 page";
+    // The write comes first in the same batch, so that the stream moves in the turn of the other commands.
+    for lines in
+        [&["MULTI", "GET page", "EXEC"][..], &[script], &["SET page other NX GET"], &["GET page", "DEL none"]]
+    {
+        send_all(&mut client, &[&["INCR visits"], lines].concat());
+        assert!(receive_all(&mut client, 1 + lines.len()).contains(&value), "{lines:?}");
+    }
+    let log = cluster.log_directory(0);
+    assert!(find_entry(&log, b"raft receipts").is_some());
+    // A receipt wraps each reply in a bulk string.
+    assert!(
+        ["$2009\r\n$2000", "*1\r\n$2000"].iter().all(|reply| find_entry(&log, reply.as_bytes()).is_none())
+    );
+}
+
+#[test]
+fn command_that_wrote_nothing_keeps_its_place_among_the_writes_of_its_client_after_a_kill() {
+    let _serial = serial(seconds(120));
+    let mut cluster = proxied();
+    let (leader, node, ids) = (cluster.serving_leader(), cluster.follower(), cluster.ids());
+    let mut client = client(&cluster, node, &["SET k 1"]);
+    cluster.stall_commits(&ids, leader);
+    let script = "EVAL return(redis.call('GET',KEYS[1])) 1 k";
+    send_all(
+        &mut client,
+        &[script, "DEL last", "MSET k 2 last 1", script, "SETNX k 3", "MULTI", "GET k", "EXEC"],
+    );
+    wait_logged(&cluster, node, "last");
+    cluster.kill(leader);
+    assert_eq!(receive_all(&mut client, 8), ["1", "0", "OK", "2", "0", "OK", "QUEUED", "2"]);
+    assert_eq!(client.run("MGET k last").text(), "2 1");
+    assert_eq!(cluster.number(node, "raft_proxy_recovered_reqs"), 3);
 }
 
 /// Clients of one node count, push and pop in every way while `disturb` runs again and again. None may notice anything.

@@ -44,11 +44,9 @@ fn each_command_gets_one_delimiter_and_its_receipt_has_the_length_of_its_output(
 
 #[test]
 fn command_without_an_effect_is_logged_only_before_a_write_of_its_batch() {
-    for (effects, logged) in [
-        ([0, 0], ""),
-        ([20, 0], "1.2.3 1 0 a $4;+a;;\n"),
-        ([0, 20], "1.2.3 2 0 14 $4;+a;;$4;+b;;\n"),
-    ] {
+    for (effects, logged) in
+        [([0, 0], ""), ([20, 0], "1.2.3 1 0 a $4;+a;;\n"), ([0, 20], "1.2.3 2 0 14 $4;+a;;$4;+b;;\n")]
+    {
         let mut server = Server::greeted(Service::Delimited);
         server.receive(Some(shared_tag(3, 2)), "EVAL", effects[0], "+a\r\n");
         server.receive(None, "EVAL", effects[1], "+b\r\n");
