@@ -1,11 +1,12 @@
-//! `SELECT` and `INFO` in a transaction that a follower or gateway forwards.
+//! `SELECT` in a pipeline, and `SELECT` and `INFO` in a transaction, that a follower or gateway forwards.
 
 use crate::forwarding::{receive_all, send_all};
 use crate::gateway::{forwarding, ready, setup};
+use crate::receipts::wait_logged;
 use cluster::{Connection, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
 /// Each begins in database 0, without the keys `n` and `h` in any database.
-const DIALOGUES: [&str; 11] = [
+const DIALOGUES: [&str; 13] = [
     // StackExchange.Redis selects its own database again after each script.
     "SELECT 2;MULTI;EVAL return(redis.call('INCR','n')) 0;SELECT 2;INCR n;EXEC;GET n",
     "MULTI;INCR n;SELECT 1;INCRBY n 10;EXEC;INCR n;SELECT 0;GET n",
@@ -18,6 +19,8 @@ const DIALOGUES: [&str; 11] = [
     "WATCH n;INCR n;MULTI;SELECT 1;EXEC;INCR n",
     "WATCH n;SELECT 1;INCR n;MULTI;SELECT 0;EXEC;INCR n",
     "INCR n;MULTI;SELECT 1;EXEC;WATCH n;INCR n;MULTI;EXEC",
+    "INCR n;SELECT 1;INCRBY n 10;SELECT 2;MULTI;INCR n;EXEC;SELECT 99;INCR n;SELECT 0;INCR n;SELECT 1;INCR n",
+    "INCR n;SELECT 1;INCR n;SELECT 2;INCR n;SELECT 1;INCR n;WATCH n;MULTI;SELECT 2;INCR n;EXEC;INCR n",
 ];
 
 /// The replies to `lines`, except that to `HELLO`. They end with the database that the client's own server shows.
@@ -72,6 +75,47 @@ fn select_in_a_transaction_is_answered_as_by_a_plain_server() {
         run_all(&mut small.connect(), "SET k here;MULTI;SELECT 2;GET k;EXEC;GET k"),
         "OK;OK;QUEUED;QUEUED;ERR DB index is out of range here;here"
     );
+}
+
+/// Counts in databases 1 and 2 by turns, in one pipeline.
+pub fn send_to_two_databases(client: &mut Connection, rounds: usize) {
+    send_all(client, &["SELECT 1", "INCR n", "SELECT 2", "INCRBY n 10"].repeat(rounds));
+}
+
+pub fn expect_of_two_databases(client: &mut Connection, rounds: std::ops::RangeInclusive<usize>) {
+    for round in rounds {
+        assert_eq!(receive_all(client, 4).join(" "), format!("OK {round} OK {}", 10 * round));
+    }
+}
+
+#[test]
+fn pipeline_for_several_databases_takes_few_entries() {
+    let _serial = serial(seconds(120));
+    let cluster = forwarding(Options { size: 1, ..Options::default() });
+    let gateway = ready(setup(&cluster.ports()));
+    let mut client = gateway.connect();
+    assert!(client.run("SET first 1").is_ok());
+    let before = cluster.last_index(0);
+    send_to_two_databases(&mut client, 50);
+    expect_of_two_databases(&mut client, 1..=50);
+    let entries = cluster.last_index(0) - before;
+    assert!(entries <= 5, "{entries} entries");
+}
+
+#[test]
+fn pipeline_for_several_databases_is_executed_once_across_a_crash_of_the_leader() {
+    let _serial = serial(seconds(180));
+    let mut cluster = forwarding(Options { proxied: true, ..Options::default() });
+    let (leader, node, ids) = (cluster.serving_leader(), cluster.follower(), cluster.ids());
+    let mut client = cluster.connect(node);
+    assert!(client.run("SET first 1").is_ok());
+    cluster.stall_commits(&ids, leader);
+    send_to_two_databases(&mut client, 10);
+    wait_logged(&cluster, node, "INCRBY");
+    send_to_two_databases(&mut client, 10);
+    cluster.kill(leader);
+    expect_of_two_databases(&mut client, 1..=20);
+    assert!(cluster.number(node, "raft_proxy_recovered_reqs") > 0);
 }
 
 #[test]

@@ -71,8 +71,8 @@ pub use forwarding::{
     admission, challenge, is_proof_of, proof, proven_secret,
 };
 pub use forwarding::{
-    BatchName, Bounds, Delimiter, Endorsement, Framing, Harm, PoisonCommand, ReplySize, Tag, hexadecimal,
-    selected_database,
+    BatchName, Bounds, Delimiter, Endorsement, Framing, Harm, PoisonCommand, ReplySize, Switch, Tag,
+    hexadecimal, selected_database,
 };
 pub use frame::{Frame, FrameParser, OutFrame};
 pub use handshake::{Caller, Farewells, Incarnation, PeerIdentity, is_cluster_id};

@@ -7,6 +7,7 @@
 //! | from the feed: a correction | `RAFT.EFFECT TRY RESTORE ..`: see `model/effects/corrections.rs` |
 //! | from the feed: `PING` or `SELECT 0`, if `rename-command` has removed it | `REPLCONF`, which does nothing |
 //! | from a forwarding node: `<tag> SET k v` | `SET k v`, and then as any other: see `model/records/receipts.rs` |
+//! | from a forwarding node: `<switch> SET k v` | `SET k v`, in the database of the switch: see `model/links/tag.rs` |
 //! | a data command during an import | the same: the server is a plain replica, see `import.rs` |
 //! | a data command, on a leader whose server identifies the sender | the same, and its reply is held: see `frontend/dispatch/mod.rs` |
 //! | any other data command | `RAFT <command>`, which executes, waits, or redirects |

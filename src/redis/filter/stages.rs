@@ -62,13 +62,14 @@ pub fn is_tag(word: &[u8]) -> bool {
     word.starts_with(Tag::PREFIX.as_bytes())
 }
 
-/// Takes the tag off a command of a forwarding node.
+/// Takes the tag or the switch off a command of a forwarding node.
 pub fn take_tag(state: &'static Serving, command: &mut Filtered) {
     let word = command.word(0).unwrap_or_default();
     let client = command.sender().and_then(output::at_gate);
-    if client
-        .is_some_and(|client| state.forwarding.nodes.take_tag(&mut forwarding::host(state), client, word))
-    {
+    let (nodes, host) = (&state.forwarding.nodes, &mut forwarding::host(state));
+    if client.is_some_and(|client| {
+        nodes.take_tag(host, client, word) || nodes.take_switch(host, client.id, word, state.slots.is_group())
+    }) {
         command.delete(0);
     }
 }

@@ -3,6 +3,7 @@
 use super::{former_module, upgrade};
 use crate::backups::{back_up, load_export};
 use crate::digest::slices::{counters, wait_for_agreement};
+use crate::forwarding_select::{expect_of_two_databases, send_to_two_databases};
 use crate::restore::{next_second, restore};
 use crate::sharing::{log_in, users};
 use crate::sites::{WITNESS, start_with_witness};
@@ -205,6 +206,21 @@ fn a_worker_gets_its_job_from_the_receipt_of_a_dead_leader_of_the_other_version(
         cluster.kill(0);
         assert_eq!(worker.receive().expect("a reply").text(), "jobs job");
         assert_eq!(cluster.number(1, "raft_proxy_recovered_reqs"), 1);
+    }
+}
+
+#[test]
+fn pipeline_for_several_databases_is_forwarded_between_the_versions() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_with(&former(2, &["follower-proxy=yes"]));
+    upgrade(&mut cluster, 1, false);
+    for (leader, rounds) in [(0, 1..=5), (1, 6..=10)] {
+        cluster.wait_converged();
+        cluster.transfer(leader);
+        let mut client = cluster.connect(1 - leader);
+        wait_for("a forwarded write", PATIENCE, || client.run("SET a 1").is_ok());
+        send_to_two_databases(&mut client, 5);
+        expect_of_two_databases(&mut client, rounds);
     }
 }
 

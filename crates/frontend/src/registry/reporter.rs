@@ -378,6 +378,7 @@ impl<W> Reporter<W> {
             address,
             forwarded_session: ForwardedSession::publisher(),
             commands,
+            switches: Vec::new(),
             continues,
             tag: None,
         }));

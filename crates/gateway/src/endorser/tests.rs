@@ -23,6 +23,7 @@ fn batch(number: u64, writes: usize) -> ToLinks {
         address: "n:1".into(),
         forwarded_session: ForwardedSession::publisher(),
         commands: Vec::new(),
+        switches: Vec::new(),
         continues: false,
         tag: Some(tag),
     })

@@ -1,6 +1,6 @@
 //! The batches of commands that the main thread has forwarded to the leader, and the reports on them.
 
-use super::Tag;
+use super::{Switch, Tag};
 use bytes::Bytes;
 
 /// The state of a connection with which the leader executes forwarded commands.
@@ -61,6 +61,9 @@ pub struct Forward {
     pub forwarded_session: ForwardedSession,
     /// At least one, each as RESP.
     pub commands: Vec<Bytes>,
+    /// The commands at which the database changes, by their positions. Only an unshared batch with a tag has any, and
+    /// never for its first command.
+    pub switches: Vec<(usize, Switch)>,
     /// The batch continues a transaction, so a new connection cannot carry it.
     pub continues: bool,
     /// The word before the first command, for a server that gives receipts.
@@ -86,6 +89,7 @@ impl Forward {
             address: address.into(),
             forwarded_session: ForwardedSession::publisher(),
             commands: vec![Bytes::from_static(command)],
+            switches: Vec::new(),
             continues: false,
             tag: None,
         }
@@ -126,6 +130,8 @@ pub enum BatchOutcome {
     Declined,
     /// The batch is shared, and the server cannot delimit its answers yet.
     CannotShare,
+    /// The batch has switches, and the server does not know them.
+    CannotSwitch,
     /// The server has refused the connection with this error.
     Refused(String),
     /// No command was sent completely, for this reason.

@@ -8,7 +8,7 @@ mod tag;
 pub use batches::{BatchOutcome, Forward, Forwarded, ForwardedSession, Harm, PROBE_CONNECTION, ReplySize};
 pub use endorsement::Endorsement;
 pub use identity::{Incarnation, PeerIdentity, is_cluster_id};
-pub use tag::{BatchName, Tag, hexadecimal};
+pub use tag::{BatchName, Switch, Tag, hexadecimal};
 
 use std::any::Any;
 

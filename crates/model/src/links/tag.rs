@@ -128,3 +128,25 @@ impl Tag {
         Some(Tag { name, term, writes: writes.try_into().ok()?, is_shared, client_address, endorser })
     }
 }
+
+/// The word before a command of a batch that is for another database than the command before it. The leader's filter
+/// takes it off, and selects that database. Unlike a `SELECT`, it has no reply, and cannot fail without ending the batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Switch {
+    pub database: i32,
+}
+
+impl Switch {
+    /// The argument of `RAFT.FORWARD` that asks whether a server knows this word.
+    pub const QUESTION: &'static str = "SWITCHES";
+    const MARK: &'static str = "db:";
+
+    pub fn encode(self) -> Bytes {
+        format!("{}{}{}", Tag::PREFIX, Switch::MARK, self.database).into()
+    }
+
+    pub fn parse(word: &[u8]) -> Option<Switch> {
+        let number = word.strip_prefix(Tag::PREFIX.as_bytes())?.strip_prefix(Switch::MARK.as_bytes())?;
+        Some(Switch { database: redisraft_text::number(number)? })
+    }
+}

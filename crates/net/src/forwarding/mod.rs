@@ -19,7 +19,7 @@ pub use proof::{admission, challenge, is_proof_of, proof, proven_secret};
 pub use redisraft_model::links::{
     BatchName, BatchOutcome, Endorsement, Forward, Forwarded, ForwardedSession,
 };
-pub use redisraft_model::links::{Harm, ReplySize, Tag, hexadecimal};
+pub use redisraft_model::links::{Harm, ReplySize, Switch, Tag, hexadecimal};
 pub use session::selected_database;
 
 use crate::limits::{

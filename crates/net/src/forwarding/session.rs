@@ -6,7 +6,8 @@
 //!                                                             (and after a `SELECT` of another database)
 //!   HELLO <version>                             -> ..           (when the protocol changes)
 //!   CLIENT NO-TOUCH on|off                      -> ..           (when that changes; older servers refuse it)
-//!   [<tag>] <command> <command> ..              -> <reply> <reply> ..
+//!   RAFT.FORWARD SWITCHES                       -> +OK          (before the first switch; release 0.6.0 refuses it)
+//!   [<tag>] <command> [<switch>] <command> ..   -> <reply> <reply> ..
 //! ```
 //!
 //! | service | the server |
@@ -25,7 +26,7 @@ use super::{DECLINED, ForwardedSession, ONLY_FOR_NODES, event};
 use crate::reactor::{Reactor, Readiness};
 use crate::send_queue::SendQueue;
 use crate::socket::{Filled, Socket};
-use crate::{BatchOutcome, Forward, Tag};
+use crate::{BatchOutcome, Forward, Switch, Tag};
 use bytes::{Buf, Bytes, BytesMut};
 use mio::Token;
 use redisraft_model::links::PROBE_CONNECTION;
@@ -57,8 +58,10 @@ pub(super) struct Session {
     is_introduction: bool,
     /// A `MULTI` has been sent and not ended, so the server would queue a proof.
     is_queuing: bool,
-    /// A `SELECT` of another database than that of `forwarded_session` has been sent. Only a proof undoes it.
+    /// A switch or `SELECT` to another database than that of `forwarded_session` has been sent. Only a proof undoes it.
     may_have_left_database: bool,
+    /// The server has said that it knows a [`Switch`].
+    knows_switches: bool,
     /// The first batch under way.
     pub request: Option<Forward>,
     /// How many commands of the batch were put into the output, and how many are answered.
@@ -102,6 +105,7 @@ pub(super) enum Step {
     Admission,
     Protocol,
     Touching,
+    Switching,
     Reply,
     /// The client's next batch.
     Command,
@@ -145,6 +149,7 @@ impl Session {
             is_introduction: false,
             is_queuing: false,
             may_have_left_database: false,
+            knows_switches: false,
             request: Some(request),
             sent: 0,
             answered: 0,
@@ -167,7 +172,7 @@ impl Session {
     /// Takes the socket out of the session. The handshake starts again on the next socket.
     pub fn disconnect(&mut self) -> Option<Socket> {
         (self.step, self.forwarded_session, self.framing) = (Step::Connection, None, Framing::new(None));
-        self.omits_born = false;
+        (self.omits_born, self.knows_switches) = (false, false);
         self.socket.take()
     }
 
@@ -255,7 +260,7 @@ impl Session {
             }
             let tag = self.service.understood(request.tag);
             self.was_endorsed |= tag.is_some_and(|tag| tag.endorser.is_some());
-            write_commands(output, tag.map(|tag| tag.on(&self.nonce)), &request.commands);
+            write_commands(output, tag.map(|tag| tag.on(&self.nonce)), request, 0);
             self.appended_sent += 1;
         }
     }
@@ -484,14 +489,19 @@ impl Session {
 
     /// Sends the commands of the first batch that have not been sent.
     fn send_commands(&mut self, credential: &Credential) {
-        let Forward { commands, forwarded_session, .. } = self.request.as_ref().expect("there is a batch");
+        let request = self.request.as_ref().expect("there is a batch");
+        let Forward { commands, forwarded_session, switches, .. } = request;
+        if !switches.is_empty() && !self.knows_switches {
+            return self.say(&[b"RAFT.FORWARD", Switch::QUESTION.as_bytes()], Step::Switching);
+        }
+        self.may_have_left_database |= !switches.is_empty();
         let (tag, next) = (self.tag().filter(|_| self.sent == 0), &commands[self.sent..]);
         self.is_queuing = next.iter().rev().find_map(|it| is_queuing_after(it)).unwrap_or(self.is_queuing);
         self.may_have_left_database |=
             next.iter().filter_map(|it| selected_database(it)).any(|it| it != forwarded_session.database);
         self.was_endorsed |= tag.is_some_and(|tag| tag.endorser.is_some());
         let output = &mut self.socket.as_mut().expect("it is connected").output;
-        write_commands(output, tag.map(|tag| tag.on(&self.nonce)), next);
+        write_commands(output, tag.map(|tag| tag.on(&self.nonce)), request, self.sent);
         (self.step, self.sent) = (Step::Reply, commands.len());
         self.write_appended(credential);
     }
@@ -509,6 +519,10 @@ impl Session {
             {
                 return Err(Failure::Broken(text));
             }
+            (Step::Switching, Reply::Error(text)) if text.starts_with("ERR wrong number") => {
+                return Err(Failure::Answered(BatchOutcome::CannotSwitch));
+            }
+            (Step::Switching, Reply::Status(text)) if text == "OK" => self.knows_switches = true,
             // Release 0.6.0 knows no tickets. The gateway gets the secret once its member has heard of that leader.
             (Step::Admission, Reply::Error(text)) if text.starts_with("ERR wrong number") => {
                 return Err(Failure::Broken("the leader is of a release that knows no tickets".into()));
@@ -612,10 +626,13 @@ pub fn selected_database(command: &[u8]) -> Option<i32> {
     redisraft_text::number(rest[start..].strip_suffix(b"\r\n")?)
 }
 
-fn write_commands(output: &mut SendQueue, mut tag: Option<Tag>, commands: &[Bytes]) {
-    for command in commands {
-        match tag.take() {
-            Some(tag) => tagged(&tag.encode(), command).into_iter().for_each(|piece| output.push(piece)),
+/// Writes the commands of `request` from position `start` on.
+fn write_commands(output: &mut SendQueue, mut tag: Option<Tag>, request: &Forward, start: usize) {
+    let mut switches = request.switches.iter().skip_while(|(at, _)| *at < start).peekable();
+    for (position, command) in request.commands.iter().enumerate().skip(start) {
+        let switch = switches.next_if(|(at, _)| *at == position).map(|(_, switch)| switch.encode());
+        match tag.take().map(|tag| tag.encode()).or(switch) {
+            Some(word) => tagged(&word, command).into_iter().for_each(|piece| output.push(piece)),
             None => output.push(command.clone()),
         }
     }

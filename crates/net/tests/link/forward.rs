@@ -24,6 +24,7 @@ pub fn request(client: u64, number: u64, address: &str) -> Forward {
         address: address.into(),
         forwarded_session,
         commands,
+        switches: Vec::new(),
         continues: false,
         tag: None,
     }

@@ -16,7 +16,7 @@ use redisraft_frontend::slots::rules::Breach;
 use redisraft_introspection::health;
 use redisraft_model::replies::tree::Tree;
 use redisraft_net::{
-    BatchName, DECLINED, ForwardedSession, ONLY_FOR_NODES, TOO_OLD, challenge, proven_secret,
+    BatchName, DECLINED, ForwardedSession, ONLY_FOR_NODES, Switch, TOO_OLD, challenge, proven_secret,
 };
 use redisraft_storage::limits::Secret;
 use std::ffi::CStr;
@@ -224,6 +224,10 @@ pub fn forward_command(ctx: &Ctx, state: &'static Serving, words: &[&Str], has_s
                 && !nodes.has(ctx.client_id()) =>
         {
             Err(format!("ERR {TOO_OLD}"))
+        }
+        // Without delimiters the filter cannot tell who sends a command.
+        [_, verb] if verb.is(Switch::QUESTION) && nodes.is_delimited(ctx.client_id()) => {
+            Ok(ctx.reply_status("OK"))
         }
         [_, verb] if verb.is("endorse") => endorse(ctx, state),
         [_, verb, argument] if verb.is("give") || verb.is("fetch") => {

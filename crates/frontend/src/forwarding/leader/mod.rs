@@ -21,7 +21,7 @@ use receipts::Issuer;
 pub(super) use receipts::LONG_BATCH_BYTES;
 use redisraft_model::limits::WHOLE_TURN_BYTES;
 use redisraft_model::records::receipts::Writer;
-use redisraft_net::{BatchName, Delimiter, PoisonCommand, Tag};
+use redisraft_net::{BatchName, Delimiter, PoisonCommand, Switch, Tag};
 use redisraft_storage::limits::Secret;
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -261,6 +261,28 @@ impl Nodes {
         let delimiter = connection.delimiter;
         connection.issuer =
             (!connection.is_stopped()).then(|| Issuer::new(tag, client, delimiter, host.copies()));
+        true
+    }
+
+    /// As [`Nodes::take_tag`], for a [`Switch`]. If this server does not serve the database, the batch is cut (P4), and
+    /// the handshake for the next batch gets the error. `is_group`: this server serves only database 0.
+    pub fn take_switch<H: Handles>(
+        &self,
+        host: &mut impl Host<H>,
+        client: u64,
+        word: &[u8],
+        is_group: bool,
+    ) -> bool {
+        let mut connections = self.connections.borrow_mut();
+        let Some((connection, Switch { database })) = connections.get_mut(&client).zip(Switch::parse(word))
+        else {
+            return false;
+        };
+        let is_served = host.is(Fact::HasDatabase(database)) && (database == 0 || !is_group);
+        match is_served && connection.issuer.is_some() && !connection.is_stopped() {
+            true => host.carry_out(Effect::Select(client, database)),
+            false => connection.cut(),
+        }
         true
     }
 

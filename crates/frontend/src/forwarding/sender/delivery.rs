@@ -108,7 +108,7 @@ impl<H: Handles> Sender<H> {
                 client.send_again_at_once(host);
                 Ok(())
             }
-            Outcome::CannotShare => {
+            Outcome::Unsupported => {
                 client.send_again_at_once(host);
                 Ok(())
             }
@@ -198,7 +198,9 @@ impl<H: Handles> Sender<H> {
             }
             Outcome::Refused(reason) => {
                 let refusal = Refusal::Error(reason);
-                (0..client.pipeline.take_back()).try_for_each(|_| client.refuse(host, &refusal))
+                // The leader may lack only the database in which the batch begins.
+                let refused = client.pipeline.in_first_session();
+                (0..client.pipeline.take_back().min(refused)).try_for_each(|_| client.refuse(host, &refusal))
             }
             Outcome::NotSent => {
                 client.attempts.discount_connecting(host.connection_timeout(), now);

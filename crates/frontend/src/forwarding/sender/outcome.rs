@@ -45,8 +45,8 @@ pub enum Outcome {
     CutShort {
         answered: usize,
     },
-    /// The leader's release does not delimit its answers, so nothing is shared (P23).
-    CannotShare,
+    /// The leader cannot take a shared batch (P23), or one for several databases. The commands get a plainer batch.
+    Unsupported,
     /// None of the commands has had an effect, or will have one.
     WithoutEffect,
     /// The node does not lead. `stream_ids`: those of the first command, if it is an `XREAD`.

@@ -22,6 +22,9 @@ use std::time::Duration;
 /// A client with this many unanswered commands, or bytes of them, is blocked until they are answered.
 const MAX_COMMANDS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
+/// A batch for several databases is not shared, and its connection needs another handshake afterwards. That pays only
+/// if it saves this many batches.
+const MIN_SWITCHES: usize = 3;
 
 const OK: &[u8] = b"+OK\r\n";
 const QUEUED: &[u8] = b"+QUEUED\r\n";
@@ -95,6 +98,8 @@ pub struct Pipeline<S> {
     /// The maximum number of commands in the next batch. Commands after a cut are sent in vain, so the limit shrinks
     /// after a cut, and then grows again.
     limit: usize,
+    /// The length of the next batch, if that is for several databases.
+    switching: Option<usize>,
     /// The state of the client's transaction after its last command, if all unanswered commands succeed.
     pub transaction: Transaction,
     /// The stage of the transaction after the last reply.
@@ -115,6 +120,7 @@ impl<S> Default for Pipeline<S> {
             bytes: 0,
             sent: 0,
             limit: MAX_COMMANDS,
+            switching: None,
             transaction: Transaction::default(),
             answered: TransactionStage::None,
             aborted: None,
@@ -207,15 +213,48 @@ impl<S> Pipeline<S> {
         self.commands.push_back(command);
     }
 
-    /// The leading commands that share one session. The batch ends after the check of a watch, a blocking command or
-    /// a change of database (P25), because the leader must answer these before anything more is sent.
+    /// The number of leading commands that have the same session.
+    pub fn in_first_session(&self) -> usize {
+        self.iter().take_while(|next| next.forwarded_session == self.commands[0].forwarded_session).count()
+    }
+
+    /// Decides whether the next batch is for several databases. Such a batch begins and ends outside of a transaction,
+    /// because the next batch needs a handshake (P25). `is_allowed`: the leader is not known to refuse it.
+    pub fn plan_switches(&mut self, is_allowed: bool) {
+        self.switching = None;
+        if !is_allowed || self.continues() || self.in_first_session() == self.commands.len() {
+            return;
+        }
+        let (mut stage, mut switches) = (TransactionStage::None, 0);
+        let mut last: &ForwardedSession = &self.commands[0].forwarded_session;
+        for (at, next) in self.commands.iter().enumerate().take(self.limit) {
+            let ForwardedSession { user, database, resp3, leaves_untouched } = &*next.forwarded_session;
+            let fits = (user, *resp3, *leaves_untouched) == (&last.user, last.resp3, last.leaves_untouched)
+                && matches!(next.verb, Verb::Other | Verb::Publish | Verb::Multi | Verb::Exec)
+                && next.kind != Kind::Flush
+                && next.bookkeeping.selections().is_none()
+                && !next.is_withheld;
+            if !fits {
+                return;
+            }
+            switches += usize::from(*database != last.database);
+            (stage, last) = (stage.after(next.verb), &next.forwarded_session);
+            if switches >= MIN_SWITCHES && stage == TransactionStage::None {
+                self.switching = Some(at + 1);
+            }
+        }
+    }
+
+    /// The commands that [`Pipeline::plan_switches`] has chosen, or else the leading commands that share one session.
+    /// The batch ends after the check of a watch, a blocking command or a transaction that changes the database (P25),
+    /// because the leader must answer these before anything more is sent.
     pub fn next_batch(&self) -> impl Iterator<Item = &Command<S>> {
         let mut is_complete = false;
-        self.commands.iter().take(self.limit).take_while(move |next| {
+        self.commands.iter().take(self.switching.unwrap_or(self.limit)).take_while(move |next| {
             let is_last =
                 matches!(next.verb, Verb::Since | Verb::Block) || next.bookkeeping.selections().is_some();
             !std::mem::replace(&mut is_complete, is_last)
-                && next.forwarded_session == self.commands[0].forwarded_session
+                && (self.switching.is_some() || next.forwarded_session == self.commands[0].forwarded_session)
                 && !next.is_withheld
         })
     }
@@ -232,14 +271,16 @@ impl<S> Pipeline<S> {
     pub fn lane(&self) -> Option<Lane> {
         let commands =
             self.next_batch().map(|command| (command.kind, command.access(), command.encoded.len()));
-        (!self.continues() && self.is_brief()).then(|| sharing::lane(commands)).flatten()
+        (!self.continues() && self.switching.is_none() && self.is_brief())
+            .then(|| sharing::lane(commands))
+            .flatten()
     }
 
     /// Begins the next batch, and returns its commands.
     pub fn send(&mut self) -> impl Iterator<Item = &Command<S>> {
         assert_eq!(self.sent, 0, "a client has one batch under way");
         self.sent = self.next_batch().count();
-        self.limit = MAX_COMMANDS.min(2 * self.limit);
+        (self.limit, self.switching) = (MAX_COMMANDS.min(2 * self.limit), None);
         self.commands.range(..self.sent)
     }
 

@@ -47,7 +47,11 @@ impl<H: Handles> Sender<H> {
             }
             BatchOutcome::CannotShare => {
                 self.leadership.cannot_share = Some(term);
-                Outcome::CannotShare
+                Outcome::Unsupported
+            }
+            BatchOutcome::CannotSwitch => {
+                self.leadership.cannot_switch = Some(term);
+                Outcome::Unsupported
             }
             BatchOutcome::Elsewhere { stream_ids } => Outcome::Elsewhere { stream_ids },
             BatchOutcome::Declined => Outcome::Declined,

@@ -5,7 +5,8 @@
 //! selects the same database for it. A `SELECT` of the client's own database changes nothing, and needs no wait.
 //!
 //! * P25 A `SELECT` changes the database of no other client. Its batch is not shared, no command follows its `EXEC` in
-//!   that batch, and the connection's next batch begins with a handshake (`net/forwarding/session.rs`).
+//!   that batch, and the connection's next batch begins with a handshake (`net/forwarding/session.rs`). A batch that
+//!   switches between databases (`pipeline.rs`) is not shared either, and is followed by a handshake too.
 
 use crate::forwarding::host::{Disconnect, Effect, Fact, Handles, Host};
 use redisraft_resp::{Part, ReplyEnd, parse_part};

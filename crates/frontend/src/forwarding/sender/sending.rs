@@ -20,7 +20,7 @@ use redisraft_consensus::Term;
 use redisraft_model::bridge::ToLinks;
 use redisraft_model::replies::errors::no_leader;
 use redisraft_model::status::Status;
-use redisraft_net::{BatchName, Forward, ForwardedSession, Tag};
+use redisraft_net::{BatchName, Forward, ForwardedSession, Switch, Tag};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::hash::BuildHasher;
 use std::rc::Rc;
@@ -36,6 +36,8 @@ pub(super) struct Leadership {
     pub declined: [Option<(u64, Duration)>; 2],
     /// The leader of this term takes no shared batches.
     pub cannot_share: Option<Term>,
+    /// The leader of this term takes no batches for several databases.
+    pub cannot_switch: Option<Term>,
     pub sentinel_pause: SentinelPause,
     missing_since: Option<Duration>,
 }
@@ -98,7 +100,12 @@ struct Round<'s> {
 impl Draft {
     /// Adds the client's next commands.
     fn add<H: Handles>(&mut self, client: &mut Client<H>, now: Duration) {
+        let mut database = self.forward.forwarded_session.database;
         let may_write = client.pipeline.send().map(|command| {
+            if command.forwarded_session.database != database {
+                database = command.forwarded_session.database;
+                self.forward.switches.push((self.forward.commands.len(), Switch { database }));
+            }
             self.forward.commands.push(command.encoded.clone());
             command.may_write
         });
@@ -241,6 +248,7 @@ impl<H: Handles> Sender<H> {
         if client.term != target.term {
             client.losses = 0;
         }
+        client.pipeline.plan_switches(self.leadership.cannot_switch != Some(target.term));
         let scripts = client.unsettled_scripts(&self.scripts, target.term);
         if !scripts.is_empty() {
             let commands = scripts.iter().map(|script| script.settling_command()).collect();
@@ -368,6 +376,7 @@ impl<H: Handles> Sender<H> {
                 address: target.address.into(),
                 forwarded_session: forwarded_session.clone(),
                 commands: Vec::new(),
+                switches: Vec::new(),
                 continues: false,
                 tag: is_tagged.then_some(Tag {
                     name,

@@ -460,6 +460,56 @@ fn a_burst_ends_where_the_database_may_change() {
     assert_eq!((server.sent(), server.batches[1].forwarded_session.database), (vec![2, 1], 1));
 }
 
+/// A follower whose client has sent these lines in one turn, each in the other database than the line before it.
+fn alternating(lines: &[&str]) -> Server {
+    let mut server = Server::after(&[]);
+    for line in lines {
+        line.split("; ").for_each(|line| assert_eq!(server.run(line), Some(Route::Taken), "{line}"));
+        server.run("SELECT 1");
+        server.database ^= 1;
+    }
+    server.pass(Duration::ZERO);
+    server
+}
+
+#[test]
+fn batch_for_several_databases_is_unshared_and_ends_outside_of_a_transaction() {
+    for last in ["MULTI; INCR e", "WATCH e", "BRPOP e 0"] {
+        let server = alternating(&["INCR a", "MULTI; INCR b; EXEC", "INCR c", "INCR d", last]);
+        let switches = server.batches[0].switches.iter().map(|(at, switch)| (*at, switch.database));
+        assert_eq!(Vec::from_iter(switches), [(1, 1), (4, 0), (5, 1)], "{last}");
+        assert_eq!((server.sent(), server.batches[0].is_shared()), (vec![6], false), "{last}");
+    }
+}
+
+#[test]
+fn leader_that_knows_no_switches_gets_a_batch_for_each_database() {
+    let mut server = alternating(&["INCR a"; 5]);
+    server.report(BatchOutcome::CannotSwitch);
+    server.report(replies(&[":1\r\n"]));
+    assert_eq!((server.sent(), server.batches[2].forwarded_session.database), (vec![5, 1, 1], 1));
+}
+
+#[test]
+fn refused_handshake_fails_only_the_commands_for_the_first_database() {
+    let mut server = alternating(&["INCR a; INCR b", "INCR c", "INCR d", "INCR e"]);
+    server.report(BatchOutcome::Refused("ERR no database".into()));
+    assert_eq!(server.output(), "-ERR no database\r\n".repeat(2));
+    assert_eq!((server.sent(), server.last_batch()), (vec![5, 1], vec!["INCR c".to_string()]));
+}
+
+#[test]
+fn switch_to_a_database_that_the_leader_does_not_serve_cuts_the_batch() {
+    for (database, is_group, runs) in [(1, false, true), (2, false, false), (1, true, false)] {
+        let mut server = Server { facts: vec![Fact::HasDatabase(1)], ..Server::leading(5, 2) };
+        let (nodes, word) = (&server.forwarding.clone().nodes, redisraft_net::Switch { database }.encode());
+        assert!(
+            server.execute("INCR", 20, ":1\r\n") && nodes.take_switch(&mut server, CLIENT, &word, is_group)
+        );
+        assert_eq!(server.execute("INCR", 0, ""), runs);
+    }
+}
+
 #[test]
 fn a_shutdown_withholds_new_commands_until_it_is_aborted() {
     let mut server = Server::after(&["INCR a"]);
