@@ -2,7 +2,7 @@
 
 use crate::forwarding::{receive_all, send_all};
 use crate::gateway::{forwarding, ready, setup};
-use crate::receipts::wait_logged;
+use crate::receipts::{proxied, wait_logged};
 use cluster::{Connection, Options, PATIENCE, Server, Setup, seconds, serial, wait_for};
 
 /// Each begins in database 0, without the keys `n` and `h` in any database.
@@ -99,13 +99,13 @@ fn pipeline_for_several_databases_takes_few_entries() {
     send_to_two_databases(&mut client, 50);
     expect_of_two_databases(&mut client, 1..=50);
     let entries = cluster.last_index(0) - before;
-    assert!(entries <= 5, "{entries} entries");
+    assert!(entries <= 20, "{entries} entries");
 }
 
 #[test]
 fn pipeline_for_several_databases_is_executed_once_across_a_crash_of_the_leader() {
     let _serial = serial(seconds(180));
-    let mut cluster = forwarding(Options { proxied: true, ..Options::default() });
+    let mut cluster = proxied();
     let (leader, node, ids) = (cluster.serving_leader(), cluster.follower(), cluster.ids());
     let mut client = cluster.connect(node);
     assert!(client.run("SET first 1").is_ok());

@@ -15,7 +15,7 @@ fn options() -> Options {
     Options { module_arguments: arguments.map(String::from).into(), ..Options::default() }
 }
 
-fn proxied() -> Cluster {
+pub fn proxied() -> Cluster {
     Cluster::start_with(&Options { proxied: true, ..options() })
 }
 
