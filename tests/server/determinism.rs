@@ -351,6 +351,59 @@ fn a_script_that_has_begun_to_write_may_store_a_sort_while_memory_is_full() {
     assert_eq!(connection.run(&format!("EVAL redis.call('DEL','other'){sort} 0")), Value::Integer(2));
 }
 
+/// The sets are skip lists of 500 members in lexical order, but for those that `moved` gives another score.
+#[test]
+fn a_removal_by_lex_is_the_same_everywhere_and_reads_few_members() {
+    let _serial = serial(seconds(120));
+    let mut cluster = Cluster::start_calm(2);
+    let leader = cluster.leader();
+    let (mut client, mut monitor) = (cluster.connect(leader), cluster.connect(leader));
+    let fill = "for i = 100, 599 do redis.call('ZADD', KEYS[1], ARGV[1] * i, i) end";
+    let sets = [("high", "1 zzz"), ("low", "-1 000"), ("last", "1 105"), ("first", "-1 590")];
+    for (key, moved) in sets {
+        client.call(&["EVAL", fill, "1", key, "0"]).expect("a reply");
+        client.run(&format!("ZADD {key} {moved}"));
+    }
+    client.call(&["EVAL", fill, "1", "reversed", "-1"]).expect("a reply");
+    assert!(monitor.run("MONITOR").is_ok());
+    for (key, _) in sets {
+        // A member with another score may lead the search astray, depending on its level in the skip list.
+        for (range, count) in
+            [("[300 [300", 1), ("(310 [320", 10), ("[300 [300", 0), ("- (103", 3), ("+ -", 0)]
+        {
+            let removed = client.run(&format!("ZREMRANGEBYLEX {key} {range}")).integer();
+            assert!(removed == count || key != "high", "{range}: {removed}");
+        }
+    }
+    assert!(client.run("ZREMRANGEBYLEX low 300 [300").is_error("ERR min or max"));
+    client.run("ECHO end");
+    let lines = std::iter::repeat_with(|| monitor.receive().expect("a line").text());
+    let lines = Vec::from_iter(lines.take_while(|line| !line.ends_with("\"end\"")));
+    assert!(lines.iter().any(|line| line.contains("\"ZRANGE\"")), "MONITOR hides the module's reads");
+    assert_eq!(lines.iter().find(|line| line.ends_with("\"0\" \"-1\"")), None);
+    for call in ["high (595 +", "low - +", "reversed [300 [400", "reversed [200 +", "reversed [599 +"] {
+        assert!(client.run(&format!("ZREMRANGEBYLEX {call}")).integer() >= 0);
+    }
+    cluster.wait_converged();
+    let follower = cluster.follower();
+    let stats = cluster.connect(follower).run("INFO commandstats").text();
+    assert!(!stats.contains("cmdstat_del:"), "a whole set was logged: {stats}");
+}
+
+#[test]
+fn a_condition_of_set_reads_no_value_of_another_length() {
+    let _serial = serial(seconds(60));
+    let cluster = Cluster::start(1);
+    let mut client = cluster.connect(0);
+    client.run("SET text longer");
+    let reply = client.run("SET text new IFEQ old");
+    require!(!reply.is_error("ERR syntax"), "SET with IFEQ");
+    assert_eq!(reply, Value::Nil);
+    assert!(!client.run("INFO commandstats").text().contains("cmdstat_get:"));
+    assert!(client.run("SET text 12 IFEQ longer").is_ok() && client.run("SET text new IFEQ 12").is_ok());
+    assert_eq!(client.run("SET text newer IFEQ old"), Value::Nil);
+}
+
 /// By the command that tells whether the server has them: what came with servers that are newer than Redis 7.0.
 const NEWER: &[(&str, &[&str])] = &[
     ("HSETEX", &["HSETEX hash EX 1000 FIELDS 2 a 1 b 2", "HSETEX hash PX 20 FIELDS 1 soon 1"]),

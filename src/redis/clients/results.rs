@@ -5,7 +5,9 @@
 use crate::redis::sys::api::{CallReply, Ctx, How, OwnedStr, Str};
 use redisraft_frontend::replay::conditions::Condition;
 use redisraft_frontend::replay::fieldsets;
-use redisraft_frontend::replay::results::{Field, LONGEST_LIFE_MS, Plan, field_effects, removed};
+use redisraft_frontend::replay::results::{
+    Field, LONGEST_LIFE_MS, Plan, bound_below, field_effects, first_removed,
+};
 use redisraft_frontend::replay::trim_bounds;
 use redisraft_model::dataset::blessing::{self, Blessing};
 use redisraft_resp::{Part, Reply, parse_part};
@@ -50,12 +52,7 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
         Plan::StoresWeighted(_) => replicated(),
         Plan::RemovesMembers if has_one_score(ctx, key) => replicated(),
         Plan::RemovesMembers => {
-            let members = || strings(ctx, &[b"ZRANGE", key, b"0", b"-1"]);
-            let (before, reply, after) = (members(), unreplicated(), members());
-            for chunk in removed(&before, &after).chunks(CHUNK) {
-                replicate(ctx, &[&[b"ZREM", key], chunk].concat());
-            }
-            reply
+            remove_members(ctx, key, command.get(2).map_or(&[], |min| min.bytes()), unreplicated)
         }
         Plan::ChangesFields { fields, writes_values } => {
             let names: Vec<&[u8]> = fields.iter().map(|at| command[*at].bytes()).collect();
@@ -131,6 +128,45 @@ pub fn call<'c>(ctx: &'c Ctx, plan: Plan, name: &CStr, how: How, command: &[&Str
     }
 }
 
+/// Runs `remove`, a `ZREMRANGEBYLEX` from the bound `min`, and replicates the ranks that it has removed.
+fn remove_members<'c>(
+    ctx: &'c Ctx,
+    key: &[u8],
+    min: &[u8],
+    remove: impl FnOnce() -> Option<CallReply<'c>>,
+) -> Option<CallReply<'c>> {
+    let text = |rank: i64| rank.to_string().into_bytes();
+    let (first, last) = rank_of_bound(ctx, key, min).map_or((0, -1), |rank| ((rank - 1).max(0), rank));
+    let members = || strings(ctx, &[b"ZRANGE", key, &text(first), &text(last)]);
+    let (before, reply) = (members(), remove()?);
+    let Reply::Integer(count @ 1..) = reply.to_reply() else { return Some(reply) };
+    match first_removed(first, &before, &members()) {
+        Some(rank) => replicate(ctx, &[b"ZREMRANGEBYRANK", key, &text(rank), &text(rank + count - 1)]),
+        // No known server reads from one place and removes from another, but none promises that.
+        None => {
+            replicate_stored(ctx, key, false);
+            if let Some((Some(expiry_ms), _)) = ctx.peek(key) {
+                replicate(ctx, &[b"PEXPIREAT", key, expiry_ms.to_string().as_bytes()]);
+            }
+        }
+    }
+    Some(reply)
+}
+
+/// The rank at which the server's search for the lower bound `min` ends.
+///
+/// A read searches a skip list as a removal does, but first gives up if an end of the set is beyond the range. So the
+/// search is tried from both sides. Returns `None` if the last member is below `min`, and the first one is not.
+fn rank_of_bound(ctx: &Ctx, key: &[u8], min: &[u8]) -> Option<i64> {
+    let Some(below) = bound_below(min) else { return Some(0) };
+    let rank_of_first = |range: &[&[u8]]| {
+        let member =
+            strings(ctx, &[&[b"ZRANGE", key], range, &[b"BYLEX", b"LIMIT", b"0", b"1"]].concat()).pop()?;
+        Some(integer(ctx, &[b"ZRANK", key, &member]))
+    };
+    rank_of_first(&[min, b"+"]).or_else(|| Some(rank_of_first(&[&below, b"-", b"REV"])? + 1))
+}
+
 /// Whether the server refuses this time to live in `RESTORE`, as the newer ones do. The trial has a dump of an unknown
 /// type and without a checksum, which no server loads.
 fn refuses_long_life(ctx: &Ctx, life_ms: &[u8]) -> bool {
@@ -141,10 +177,15 @@ fn refuses_long_life(ctx: &Ctx, life_ms: &[u8]) -> bool {
 
 /// False if the key has another type, which the server then reports.
 fn holds(ctx: &Ctx, condition: &Condition, command: &[&Str]) -> bool {
+    let (key, operand) = (command[1].bytes(), command[condition.operand].bytes());
+    // A long value is not copied only to find that it differs.
+    let length = || ctx.peek(key)?.1;
+    if !condition.test.compares_digest && length().is_some_and(|length| length != operand.len()) {
+        return !condition.test.wants_equal;
+    }
     let read: &[u8] = if condition.test.compares_digest { b"DIGEST" } else { b"GET" };
-    ask(ctx, &[read, command[1].bytes()]).is_some_and(|found| {
-        condition.test.holds((!found.is_null()).then(|| found.bytes()), command[condition.operand].bytes())
-    })
+    ask(ctx, &[read, key])
+        .is_some_and(|found| condition.test.holds((!found.is_null()).then(|| found.bytes()), operand))
 }
 
 /// The `MINID` that trims the same entries as `bound`, and empties no block. Returns `None` if `bound` stays as it is.
@@ -190,7 +231,7 @@ pub(super) fn replicate(ctx: &Ctx, words: &[&[u8]]) {
     OwnedStr::with(&words[1..], |args| ctx.replicate(&name, args));
 }
 
-/// Replicates the whole of a list or sorted set that has just been stored, and so has no time to live.
+/// Replicates the whole of a list or sorted set, without its time to live.
 fn replicate_stored(ctx: &Ctx, key: &[u8], is_list: bool) {
     replicate(ctx, &[b"DEL", key]);
     for start in (0..).step_by(CHUNK) {

@@ -20,7 +20,7 @@ pub struct Test {
     /// The option, in lower case.
     pub name: &'static str,
     pub compares_digest: bool,
-    wants_equal: bool,
+    pub wants_equal: bool,
 }
 
 const TESTS: [Test; 4] = [

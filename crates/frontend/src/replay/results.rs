@@ -33,7 +33,6 @@ use super::trim_bounds::may_be_id;
 use redisraft_model::effects::stream_options::{StreamOptions, is_option};
 use redisraft_model::server::version::{Kind, Server};
 use redisraft_text::number;
-use std::collections::HashSet;
 
 /// How to find and replicate the result of a command. Numbers are positions of its words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +43,7 @@ pub enum Plan {
     StoresSortedSet(usize),
     /// As [`Plan::StoresSortedSet`] for the first key, if one of these keys has an infinite score. Their weight is 0.
     StoresWeighted(Vec<usize>),
-    /// The command removes members from the sorted set that is its first key.
+    /// The command removes members from the sorted set that is its first key. On every server their ranks are adjacent.
     RemovesMembers,
     /// The command changes these fields of its hash. Without `writes_values` it only deletes them or changes their expiry.
     ChangesFields { fields: Vec<usize>, writes_values: bool },
@@ -85,9 +84,14 @@ pub struct Needs {
 
 const LISTS: Needs = Needs { commands: &["lrange", "rpush"], witness: "sort", purpose: "SORT with STORE" };
 const SORTED_SETS: Needs = Needs {
-    commands: &["zrange", "zadd", "zrem"],
+    commands: &["zrange", "zadd"],
     witness: "zscore",
-    purpose: "commands that store or remove by place, by weight or by lexical order",
+    purpose: "commands that store by place, by weight or by lexical order",
+};
+const REMOVALS: Needs = Needs {
+    commands: &["zrange", "zrank", "zremrangebyrank", "zadd", "pexpireat"],
+    witness: "zremrangebylex",
+    purpose: "ZREMRANGEBYLEX where scores differ",
 };
 const FIELDS: Needs = Needs {
     commands: &["hpexpiretime", "hmget", "hset", "hdel", "hpersist", "hpexpireat"],
@@ -110,14 +114,15 @@ const VALUES: Needs = Needs { commands: &["get"], witness: "set", purpose: "SET 
 /// Digests of strings came in Redis 8.4, as did `TRIMSLOTS`. `DELEX` cannot show them, because Valkey has it without digests.
 const DIGESTS: Needs =
     Needs { commands: &["digest"], witness: "trimslots", purpose: "SET with IFDEQ or IFDNE" };
-pub const NEEDS: [Needs; 8] = [LISTS, SORTED_SETS, FIELDS, TRIMS, COPIES, BOUNDS, VALUES, DIGESTS];
+pub const NEEDS: [Needs; 9] = [LISTS, SORTED_SETS, REMOVALS, FIELDS, TRIMS, COPIES, BOUNDS, VALUES, DIGESTS];
 
 impl Plan {
     /// Returns `None` if the plan needs no command but its own.
     pub fn needs(&self) -> Option<Needs> {
         Some(match self {
             Plan::StoresList(_) => LISTS,
-            Plan::StoresSortedSet(_) | Plan::StoresWeighted(_) | Plan::RemovesMembers => SORTED_SETS,
+            Plan::StoresSortedSet(_) | Plan::StoresWeighted(_) => SORTED_SETS,
+            Plan::RemovesMembers => REMOVALS,
             Plan::ChangesFields { .. } => FIELDS,
             Plan::Trims { .. } | Plan::TrimsAckedTo(_) => TRIMS,
             Plan::TrimsBelow(_) => BOUNDS,
@@ -358,10 +363,20 @@ fn destination<'a>(
     found
 }
 
-/// The members of `before` that are not in `after`.
-pub fn removed<'a>(before: &'a [Vec<u8>], after: &[Vec<u8>]) -> Vec<&'a [u8]> {
-    let kept: HashSet<&Vec<u8>> = after.iter().collect();
-    before.iter().filter(|member| !kept.contains(member)).map(Vec::as_slice).collect()
+/// The upper bound of the members that are below the lower bound `min`. Returns `None` unless `min` names a member.
+pub fn bound_below(min: &[u8]) -> Option<Vec<u8>> {
+    match min.split_first()? {
+        (b'[', member) => Some([b"(", member].concat()),
+        (b'(', member) => Some([b"[", member].concat()),
+        _ => None,
+    }
+}
+
+/// The rank at which a run of members has been removed. `before` and `after` are the members of the same ranks, which
+/// begin at `first_rank`. Returns `None` if they do not show the beginning of the run.
+pub fn first_removed(first_rank: i64, before: &[Vec<u8>], after: &[Vec<u8>]) -> Option<i64> {
+    let kept = before.iter().zip(after).take_while(|(before, after)| before == after).count();
+    (kept < before.len() && (kept > 0 || first_rank == 0)).then_some(first_rank + kept as i64)
 }
 
 /// A field of a hash, as the leader shows it.
@@ -486,6 +501,26 @@ mod tests {
             ("redis 8.6.2", "HINCRBYFLOAT h a 1", None),
         ] {
             assert_eq!(plan(server, line), expected, "{server}: {line}");
+        }
+    }
+
+    #[test]
+    fn a_removal_is_located_only_if_the_member_before_it_is_seen_to_stay() {
+        let members = |letters: &str| Vec::from_iter(letters.bytes().map(|letter| vec![letter]));
+        for (first_rank, before, after, expected) in [
+            (5, "ab", "ax", Some(6)),
+            (5, "ab", "a", Some(6)),
+            (0, "abcd", "abd", Some(2)),
+            (0, "a", "", Some(0)),
+            (5, "ab", "bx", None),
+            (5, "ab", "ab", None),
+            (0, "", "", None),
+        ] {
+            assert_eq!(
+                first_removed(first_rank, &members(before), &members(after)),
+                expected,
+                "{before} {after}"
+            );
         }
     }
 
