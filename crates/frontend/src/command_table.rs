@@ -295,6 +295,12 @@ impl CommandTable {
         Some(position + 1).filter(|timeout| *timeout < arguments.len())
     }
 
+    /// The group of an `XREADGROUP`. If the option is repeated, the last one counts.
+    pub fn stream_group<'a>(&self, arguments: &[&'a [u8]]) -> Option<&'a [u8]> {
+        let options = self.given_options(arguments).filter(|(_, name)| name.eq_ignore_ascii_case(b"group"));
+        arguments.get(options.last()?.0 + 1).copied()
+    }
+
     /// Whether a blocked `XREAD` or `XREADGROUP` can succeed without a write. `CLAIM` can, as it takes entries that
     /// another consumer has left idle. Any other newer option is assumed to do the same.
     pub fn is_served_by_time<A: AsRef<[u8]>>(&self, arguments: &[A]) -> bool {

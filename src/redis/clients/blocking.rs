@@ -12,7 +12,7 @@ use crate::redis::sys::internals::{idle_time, symbols};
 use crate::redis::sys::output;
 use redis_module::raw::KeyType;
 use redisraft_frontend::clients::Clients;
-use redisraft_frontend::dispatch::blocking::{self, Ended, Fact, Ready};
+use redisraft_frontend::dispatch::blocking::{self, Demand, Ended, Exhausted, Fact, Ready, ReadyKey};
 use redisraft_frontend::dispatch::timeouts;
 use redisraft_frontend::forwarding::stream_ids;
 use redisraft_frontend::slots::errors;
@@ -33,6 +33,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 struct Attempt {
     state: &'static Serving,
     words: Vec<OwnedStr>,
+    demand: Option<Demand>,
     client: u64,
     span: Span,
     /// Identifies this wait, because the server may free it after the client has blocked again.
@@ -71,6 +72,8 @@ pub struct Blocking {
     last_settled_batch: Cell<u64>,
     /// The keys that became ready while clients were paused, each with its database.
     postponed: RefCell<HashSet<(i32, Vec<u8>)>>,
+    /// It is forgotten in each turn, and whenever a client is served, so that it does not rest on the offset alone.
+    exhausted: RefCell<Exhausted>,
 }
 
 impl Blocking {
@@ -90,6 +93,7 @@ impl Blocking {
 
     /// Redirects the clients through their timeout callback, if that is due. The server cannot have begun to follow yet.
     pub fn begin_turn(&self, ctx: &Ctx) {
+        self.exhausted.borrow_mut().forget();
         if self.is_redirection_due.take() {
             self.clients.take().into_keys().for_each(|client| end_wait(ctx, client));
         }
@@ -177,7 +181,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     let on_nothing = if may_wait { OnNothing::Block } else { OnNothing::Answer };
     match try_now(ctx, state, &texts, on_nothing) {
         Tried::Answered => Done,
-        Tried::Empty => {
+        Tried::Empty | Tried::Failed => {
             let timeout_ms = timeouts::timeout_ms(&state.table.borrow(), &bytes_of(&texts));
             match timeout_ms {
                 // The try has already refused an invalid timeout.
@@ -193,7 +197,7 @@ pub fn run(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
 /// Runs `command` as if its time were over.
 pub fn try_once(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
     match try_now(ctx, state, command, OnNothing::Block) {
-        Tried::Empty => ctx.reply_part(Part::NullArray),
+        Tried::Empty | Tried::Failed => ctx.reply_part(Part::NullArray),
         Tried::Answered => Done,
     }
 }
@@ -201,6 +205,8 @@ pub fn try_once(ctx: &Ctx, state: &'static Serving, command: &[&Str]) -> Done {
 enum Tried {
     Answered,
     Empty,
+    /// The command has got an error that does not end its wait.
+    Failed,
 }
 
 /// How a try handles a reply without data.
@@ -220,7 +226,7 @@ fn try_now(ctx: &Ctx, state: &'static Serving, command: &[&Str], on_nothing: OnN
             if reply.is_error()
                 && matches!(on_nothing, OnNothing::Wait(key) if !ends_waiting(ctx, command, key)) =>
         {
-            return Tried::Empty;
+            return Tried::Failed;
         }
         Ok(reply) => reply.forward(ctx),
         Err(message) => ctx.reply_error(&message),
@@ -257,7 +263,13 @@ fn block(ctx: &Ctx, state: &'static Serving, texts: &[&Str], timeout_ms: i64, ha
     let first_try = (timeout_ms > 0).then(|| {
         (Duration::from_micros(clock::now_us()), output::with_gate(|gate| gate.confirm_open_batch()))
     });
-    if !blocked::on_keys(ctx, &keys, timeout_ms, Attempt { state, words, client, span, number, first_try }) {
+    let demand = Demand::of(&state.table.borrow(), &bytes_of(texts));
+    if !blocked::on_keys(
+        ctx,
+        &keys,
+        timeout_ms,
+        Attempt { state, words, demand, client, span, number, first_try },
+    ) {
         return ctx.reply_error("ERR the server does not let this connection wait: use another connection");
     }
     state.blocking.clients.borrow_mut().insert(client, Waiting { number, polled, span, served: false });
@@ -302,7 +314,15 @@ impl Attempt {
 
 impl WaitsForKeys for Attempt {
     fn ready(&self, ctx: &Ctx, key: &Str) -> bool {
-        let state = self.state;
+        let (state, exhausted) = (self.state, &self.state.blocking.exhausted);
+        let ready_key = ReadyKey {
+            database: ctx.selected_database(),
+            name: key.bytes(),
+            offset: output::stream_offset(),
+        };
+        if self.demand.as_ref().is_some_and(|demand| exhausted.borrow().has(ready_key, demand)) {
+            return false;
+        }
         match blocking::ready(state.gate.admits(), |fact| self.is(fact)) {
             Ready::Stays => false,
             Ready::Postpones => {
@@ -312,6 +332,11 @@ impl WaitsForKeys for Attempt {
             }
             Ready::Retries => {
                 let tried = try_now(ctx, state, &OwnedStr::borrow_all(&self.words), OnNothing::Wait(key));
+                match (&tried, &self.demand) {
+                    (Tried::Answered, _) => exhausted.borrow_mut().forget(),
+                    (Tried::Empty, Some(demand)) => exhausted.borrow_mut().note(ready_key, demand),
+                    _ => {}
+                }
                 let is_served = matches!(tried, Tried::Answered);
                 if let Some(waiting) = state.blocking.clients.borrow_mut().get_mut(&self.client) {
                     waiting.served |= is_served;

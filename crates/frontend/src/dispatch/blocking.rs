@@ -1,6 +1,7 @@
 //! Decides on a blocking command whose client the module itself blocks on keys: see [`super::wrapped::Execution::Blocks`].
 
 use super::Admits;
+use crate::command_table::CommandTable;
 use crate::forwarding::stream_ids;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,70 @@ pub fn ended(admits: Admits, is: impl Fn(Fact) -> bool) -> Ended {
         Ready::Postpones => Ended::IsEmpty,
         Ready::Stays if admits.leads() => Ended::SendsHere,
         Ready::Stays => Ended::StartsOver,
+    }
+}
+
+/// What a blocked command takes from a key. If one command finds nothing there, so does any other with the same demand.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Demand {
+    Element,
+    Member,
+    /// An entry that was not delivered to the group of this name.
+    Entry(Vec<u8>),
+}
+
+impl Demand {
+    /// Returns `None` if the command has a condition of its own, such as the id of an `XREAD`, or is not known.
+    pub fn of(table: &CommandTable, words: &[&[u8]]) -> Option<Demand> {
+        match words[0].to_ascii_lowercase().as_slice() {
+            b"blpop" | b"brpop" | b"blmove" | b"brpoplpush" | b"blmpop" => Some(Demand::Element),
+            b"bzpopmin" | b"bzpopmax" | b"bzmpop" => Some(Demand::Member),
+            b"xreadgroup" if !table.is_served_by_time(words) => {
+                Some(Demand::Entry(table.stream_group(words)?.into()))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A key that has become ready, at an offset of the replication stream. Each write moves that offset.
+#[derive(Clone, Copy)]
+pub struct ReadyKey<'k> {
+    pub database: i32,
+    pub name: &'k [u8],
+    pub offset: u64,
+}
+
+/// The demands that the last ready key could not meet. The server offers a key to all clients that a module has
+/// blocked on it, even after the first one has taken all. The others then need no try.
+#[derive(Default)]
+pub struct Exhausted {
+    database: i32,
+    name: Vec<u8>,
+    offset: u64,
+    demands: Vec<Demand>,
+}
+
+impl Exhausted {
+    fn is_about(&self, key: ReadyKey) -> bool {
+        self.offset == key.offset && self.database == key.database && self.name == key.name
+    }
+
+    pub fn has(&self, key: ReadyKey, demand: &Demand) -> bool {
+        self.is_about(key) && self.demands.contains(demand)
+    }
+
+    /// A command with this demand has found nothing.
+    pub fn note(&mut self, key: ReadyKey, demand: &Demand) {
+        if !self.is_about(key) {
+            let ReadyKey { database, name, offset } = key;
+            *self = Exhausted { database, name: name.into(), offset, demands: Vec::new() };
+        }
+        self.demands.push(demand.clone());
+    }
+
+    pub fn forget(&mut self) {
+        self.demands.clear();
     }
 }
 
@@ -109,6 +174,21 @@ mod tests {
             assert!(!error_ends_wait(name.as_bytes(), |kind| kind != awaited), "{name}");
         }
         assert!(error_ends_wait(b"XREADGROUP", |_| false));
+    }
+
+    #[test]
+    fn a_key_is_exhausted_only_for_the_same_demand_and_until_the_next_write() {
+        let (mut exhausted, key) = (Exhausted::default(), ReadyKey { database: 0, name: b"k", offset: 7 });
+        let group = |name: &str| Demand::Entry(name.into());
+        exhausted.note(key, &group("a"));
+        exhausted.note(key, &group("b"));
+        assert_eq!(["a", "b", "c"].map(|name| exhausted.has(key, &group(name))), [true, true, false]);
+        let later = ReadyKey { offset: 8, ..key };
+        for other in [ReadyKey { database: 1, ..key }, ReadyKey { name: b"l", ..key }, later] {
+            assert!(!exhausted.has(other, &group("a")));
+        }
+        exhausted.note(later, &group("b"));
+        assert!(!exhausted.has(later, &group("a")));
     }
 
     #[test]
