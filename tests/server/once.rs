@@ -57,6 +57,18 @@ fn a_retry_gets_the_first_reply() {
 }
 
 #[test]
+fn the_table_is_read_without_a_command() {
+    let _serial = serial(seconds(60));
+    let cluster = Cluster::start(1);
+    let mut connection = cluster.connect(0);
+    for (sequence, count) in [(1, 1), (1, 1), (2, 2), (1025, 3), (1025, 3)] {
+        assert_eq!(connection.run(&format!("RAFT.ONCE a {sequence} INCR n")).integer(), count);
+    }
+    let stats = connection.run("INFO commandstats").text();
+    assert!(stats.contains("cmdstat_hset:calls=3,") && !stats.contains("cmdstat_hget:"), "{stats}");
+}
+
+#[test]
 fn a_full_table_refuses_new_commands_and_forgets_only_old_ones() {
     let _serial = serial(seconds(120));
     let cluster = Cluster::start(1);

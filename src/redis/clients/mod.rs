@@ -51,7 +51,7 @@ use redisraft_frontend::clients::reserved_connections::ReservedConnections;
 use redisraft_frontend::command_table::{CommandTable, Known};
 use redisraft_frontend::forwarding::Forwarding;
 use redisraft_frontend::gate::Admits;
-use redisraft_frontend::once::seal::Sweep;
+use redisraft_frontend::once::seal::{LastSeal, Sweep};
 use redisraft_frontend::replay::fieldsets::Fieldsets;
 use redisraft_frontend::roles::Roles;
 use redisraft_frontend::shared_config::kills::Births;
@@ -103,6 +103,7 @@ pub struct Serving {
     pub watched: expiries::Watched,
     pub tracking: tracking::Tracking,
     pub flushed: once::Flushed,
+    pub last_seal: RefCell<LastSeal>,
     pub sweep: RefCell<Sweep>,
     pub slots: slots::Group,
     /// The server is a plain replica of another one: see `admin/import.rs`.
@@ -173,6 +174,7 @@ impl Serving {
             watched: Default::default(),
             tracking: Default::default(),
             flushed: Default::default(),
+            last_seal: Default::default(),
             sweep: Default::default(),
             slots: Default::default(),
             is_importing: Default::default(),

@@ -120,8 +120,8 @@ fn run(ctx: &Ctx, state: &'static Serving, words: &[&Str]) -> Result<Done, Strin
 }
 
 pub fn seal(state: &Serving) -> Seal {
-    let has_former_member = state.bridge.status().has_former_member;
-    state.bridge.identity().map(|it| Seal::new(&it.secret, has_former_member)).unwrap_or_default()
+    let Some(secret) = state.bridge.secret() else { return Seal::default() };
+    state.last_seal.borrow_mut().of(&secret, state.bridge.status().has_former_member)
 }
 
 fn inner_bytes<'w>(words: &[&'w Str]) -> Vec<&'w [u8]> {
@@ -144,8 +144,10 @@ fn look_up(
     let user = user.as_ref().map_or(&[][..], |name| name.bytes());
     let request = OnceRequest::new(user, ctx.speaks_resp3(), words[1].bytes(), words[2].bytes(), texts)?;
     state.flushed.write_back(ctx, state);
-    let open = |record: Vec<u8>| seal(state).open(&request.field, &record).into_owned();
-    let recorded = recording::look_up(&request, |key| Ok(get(ctx, key, &request.field)?.map(open)))?;
+    let recorded = recording::look_up(&request, |key| {
+        let [record] = get(ctx, key, [&request.field])?;
+        Ok(record.map(|record| request.readable(record.bytes(), || seal(state))))
+    })?;
     Ok((request, recorded))
 }
 
@@ -177,7 +179,8 @@ fn is_missing(ctx: &Ctx, name: &[u8], missing: Missing) -> bool {
 
 fn make_room(ctx: &Ctx, state: &'static Serving) -> Result<(), String> {
     let (settings, now_ms) = (module_settings::current(), now_ms());
-    let usage = Usage::parse(get(ctx, KEYS[0], USAGE)?.as_deref(), now_ms)?;
+    let [usage] = get(ctx, KEYS[0], [USAGE])?;
+    let usage = Usage::parse(usage.as_deref().map(Str::bytes), now_ms)?;
     if recording::room(&usage, &settings, now_ms)? == Room::NewHash {
         // `RENAME` would free the hash as well, but not in the background.
         if state.table.borrow().has("unlink") {
@@ -191,13 +194,15 @@ fn make_room(ctx: &Ctx, state: &'static Serving) -> Result<(), String> {
 /// Reads the table anew, because the command may have been `FLUSHDB` or `SWAPDB`.
 fn store(ctx: &Ctx, state: &Serving, field: &[u8], record: &[u8]) -> Result<(), String> {
     let record = &seal(state).close(field, record);
-    let usage = Usage::parse(get(ctx, KEYS[0], USAGE)?.as_deref(), now_ms())?;
-    let usage = usage.with(field, record, get(ctx, KEYS[0], field)?.as_deref());
+    let [usage, replaced] = get(ctx, KEYS[0], [USAGE, field])?;
+    let usage = Usage::parse(usage.as_deref().map(Str::bytes), now_ms())?;
+    let usage = usage.with(field, record, replaced.as_deref().map(Str::bytes));
+    // A write by the API for keys would cause no keyspace event.
     call(ctx, c"HSET", &[KEYS[0], field, record, USAGE, usage.as_bytes()]).map(drop)
 }
 
-fn get(ctx: &Ctx, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, String> {
-    call(ctx, c"HGET", &[key, field]).map(|value| (!value.is_null()).then(|| value.bytes().to_vec()))
+fn get<const N: usize>(ctx: &Ctx, key: &[u8], fields: [&[u8]; N]) -> Result<[Option<OwnedStr>; N], String> {
+    ctx.fields_of(key, fields).ok_or_else(|| DAMAGED.to_string())
 }
 
 /// Executes and replicates a command on the table, whatever the rights of the client and the memory in use.

@@ -11,7 +11,7 @@
 //! cluster, as after a restore, does not open either: it still says that its command was executed. A leader of release
 //! 0.6.0 takes the first number for the sequence, and so answers a retry with `-FORGOTTEN`.
 
-use super::{KEYS, USAGE, sequence_of};
+use super::{KEYS, OnceRequest, USAGE, sequence_of};
 use crate::keyspace::{LocalRedis, Maxmemory, Scan, Seal};
 use aes_siv::KeyInit;
 use aes_siv::siv::Aes128Siv;
@@ -67,6 +67,34 @@ impl Seal {
     }
 }
 
+/// Keeps the key of a [`Seal`], so that it is derived once for each secret.
+#[derive(Default)]
+pub struct LastSeal {
+    lasting_part: Vec<u8>,
+    seal: Seal,
+}
+
+impl LastSeal {
+    /// Equal to [`Seal::new`].
+    pub fn of(&mut self, secret: &[u8], has_former_member: bool) -> Seal {
+        if self.lasting_part != lasting_part(secret) {
+            *self = LastSeal { lasting_part: lasting_part(secret).into(), seal: Seal::new(secret, false) };
+        }
+        Seal { closes: !has_former_member, ..self.seal }
+    }
+}
+
+impl OnceRequest {
+    /// The stored record of this request's field, in the form that [`OnceRequest::first_reply`] needs. Only a record
+    /// of the same sequence is decrypted, as the sequence decides for any other.
+    pub fn readable(&self, stored: &[u8], seal: impl FnOnce() -> Seal) -> Vec<u8> {
+        match sequence_of(stored) == Some(self.sequence) {
+            true => seal().open(&self.field, stored).into_owned(),
+            false => stored.into(),
+        }
+    }
+}
+
 /// A leader's pass over the tables of all databases. It seals the records that were written open: by or beside a member
 /// of release 0.6.0, or before the backup from which the cluster was restored.
 #[derive(Debug, Default)]
@@ -108,7 +136,6 @@ impl Sweep {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::once::OnceRequest;
 
     const RECORD: &[u8] = b"7 42 :1\r\n";
 
@@ -133,6 +160,17 @@ mod tests {
         assert_eq!(seal(2).open(b"ann 7 c", &sealed), sealed);
         assert_eq!(Seal::new(&[1; 32], true).close(b"ann 7 c", RECORD), RECORD);
         assert_eq!(seal(1).close(USAGE, b"5 100"), &b"5 100"[..]);
+    }
+
+    #[test]
+    fn kept_key_follows_the_secret_and_the_members() {
+        let mut last = LastSeal::default();
+        for (secret, has_former_member) in [(1, true), (1, false), (2, false), (2, true)] {
+            assert_eq!(
+                last.of(&[secret; 32], has_former_member),
+                Seal::new(&[secret; 32], has_former_member)
+            );
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ use crate::status::Status;
 pub use answer::Answer;
 use mailbox::Mailbox;
 use redisraft_consensus::{Index, NodeId, Position};
+use redisraft_storage::limits::Secret;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
@@ -658,6 +659,11 @@ impl Bridge {
     /// This node's id, its cluster's id, and the secret that the members share.
     pub fn identity(&self) -> Option<PeerIdentity> {
         self.identity.lock().expect("no holder of this lock can panic").clone()
+    }
+
+    /// The secret of [`Self::identity`].
+    pub fn secret(&self) -> Option<Secret> {
+        self.identity.lock().expect("no holder of this lock can panic").as_ref().map(|it| it.secret)
     }
 
     /// The end of the lease by `clock::now_us`, or 0 without one. No other node leads before then.

@@ -8,6 +8,7 @@ use std::cell::UnsafeCell;
 use std::collections::HashMap;
 use std::ffi::{CStr, c_int, c_void};
 use std::marker::PhantomData;
+use std::ptr::null_mut;
 
 /// A reference lives as long as the callback that has received it.
 #[repr(C)]
@@ -107,7 +108,7 @@ impl Ctx {
 
     /// The positions and flags of the keys among the command's words, in order.
     pub(in crate::redis::sys) fn key_positions(&self, command: &[&Str]) -> Vec<(c_int, c_int)> {
-        let ((argv, argc), mut count, mut flags) = (Str::vector(command), 0, std::ptr::null_mut());
+        let ((argv, argc), mut count, mut flags) = (Str::vector(command), 0, null_mut());
         if command.is_empty() {
             return Vec::new();
         }
@@ -269,6 +270,30 @@ impl Ctx {
             api!(RedisModule_CloseKey)(opened);
             value
         })
+    }
+
+    /// The values of these fields of a hash. Returns `None` if `key` has another type.
+    pub fn fields_of<const N: usize>(&self, key: &[u8], fields: [&[u8]; N]) -> Option<[Option<OwnedStr>; N]> {
+        let (key, mode) =
+            (OwnedStr::new(key), (raw::REDISMODULE_READ | raw::REDISMODULE_OPEN_KEY_NONOTIFY) as c_int);
+        // SAFETY: the handle is null for a missing key, and otherwise closed after its last use. The variadic arguments
+        // are one field, the place for its value, and a null. That value is null, or a decoded string that is ours.
+        unsafe {
+            let opened =
+                api!(RedisModule_OpenKey)(self.pointer(), key.pointer(), mode).cast::<raw::RedisModuleKey>();
+            if opened.is_null() {
+                return Some([const { None }; N]);
+            }
+            let value_of = |field| {
+                let (field, mut value) = (OwnedStr::new(field), null_mut::<raw::RedisModuleString>());
+                api!(RedisModule_HashGet)(opened, 0, field.pointer(), &raw mut value, null_mut::<c_void>());
+                OwnedStr::own(value)
+            };
+            let values =
+                (api!(RedisModule_KeyType)(opened) == KeyType::Hash as c_int).then(|| fields.map(value_of));
+            api!(RedisModule_CloseKey)(opened);
+            values
+        }
     }
 
     /// The fields of `key` in `database` with their values, if it is a hash. Needs no command either.
