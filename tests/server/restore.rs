@@ -61,6 +61,19 @@ fn assert_no_scratch(server: &Server) {
 }
 
 #[test]
+fn the_leader_dumps_only_keys_that_it_has_and_asks_for_no_expiry() {
+    let _serial = serial(seconds(120));
+    let cluster = Cluster::start_calm(1);
+    let mut client = cluster.connect(0);
+    run_all(&mut client, "MSET a 1 b 2 c 3; PEXPIREAT a 9999999999999; FLUSHALL");
+    run_all(&mut client, "SET a 1 PXAT 9999999999999; CONFIG RESETSTAT");
+    let plan = next(&ask(&cluster, 0, "RAFT.RESTORE BEFORE-FLUSH BY TRANSACTION"));
+    expect(&cluster, 0, &plan, &["0 overwritten, 2 brought back"]);
+    let stats = client.run("INFO commandstats").text();
+    assert!(stats.contains("cmdstat_dump:calls=2,") && !stats.contains("cmdstat_pexpiretime:"), "{stats}");
+}
+
+#[test]
 fn a_flush_is_undone_at_a_follower_and_everybody_notices() {
     let _serial = serial(seconds(300));
     let module_arguments = vec!["log-segment-size=64kb".into()];

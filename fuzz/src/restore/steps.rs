@@ -45,7 +45,6 @@ impl Commands for Leader {
         Ok(match *words {
             _ if database >= DATABASES => return Err(format!("there is no database {database}")),
             [b"DUMP", key] => self.string(database, key).map_or(Reply::Nil, Reply::Bulk),
-            [b"PEXPIRETIME", key] => Reply::Integer(self.0[&(database, key.into())].1 as i64),
             [b"HGET", ..] => Reply::Bulk(b"5 1 :1\r\n".into()),
             [b"SCAN", _, b"MATCH", pattern, ..] => {
                 let keys = self.0.keys().filter(|(at, key)| *at == database && glob::matches(pattern, key));
@@ -97,8 +96,9 @@ impl LocalRedis for Leader {
 
     fn replicate(&mut self, _: u32, _: &CStr, _: &[&[u8]]) {}
 
-    fn peek(&self, _: u32, _: &[u8]) -> Option<Peek> {
-        unreachable!("a restore reads whole values")
+    fn peek(&self, database: u32, key: &[u8]) -> Option<Peek> {
+        let (_, expiry) = self.0.get(&(database, key.into()))?;
+        Some(Peek { expiry: Some(*expiry).filter(|at| *at > 0), string_bytes: None })
     }
 
     fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {

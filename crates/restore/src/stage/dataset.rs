@@ -57,9 +57,10 @@ pub trait Dataset: LocalRedis {
     }
 
     fn value(&self, database: u32, key: &[u8]) -> Result<Option<Value>, String> {
+        let Some(peek) = self.peek(database, key) else { return Ok(None) };
         let Some(dump) = self.call(database, &[b"DUMP", key])?.into_bytes() else { return Ok(None) };
         let dump = self.blessing(database, key)?.unwrap_or(Blessing::Cleared).before_if_set(dump);
-        Ok(Some((dump, self.call(database, &[b"PEXPIRETIME", key])?.number().unwrap_or(0))))
+        Ok(Some((dump, peek.expiry.unwrap_or(0))))
     }
 
     fn scan(&self, database: u32, cursor: u64, pattern: &[u8]) -> Result<Page, String> {

@@ -300,9 +300,11 @@ fn check_slots(data: &mut impl Dataset, past: &[u8]) -> Result<Moved, String> {
 }
 
 fn check_databases(data: &mut impl Dataset, used: impl IntoIterator<Item = u32>) -> Result<(), String> {
-    match used.into_iter().any(|database| database != 0) && data.map()?.is_some() {
-        true => Err(ONLY_FIRST_DATABASE.into()),
-        false => Ok(()),
+    match used.into_iter().max().unwrap_or(0) {
+        0 => Ok(()),
+        _ if data.map()?.is_some() => Err(ONLY_FIRST_DATABASE.into()),
+        last if last as usize >= data.sizes().len() => Err(format!("the leader lacks database {last}")),
+        _ => Ok(()),
     }
 }
 

@@ -40,7 +40,6 @@ impl Commands for Model {
         let bulk = |bytes: Option<Vec<u8>>| bytes.map_or(Reply::Nil, Reply::Bulk);
         Ok(match *words {
             [b"DUMP", key] => bulk(self.string(database, key)),
-            [b"PEXPIRETIME", key] => Reply::Integer(self.keys[&(database, key.into())].1 as i64),
             [b"HGET", key, field] => bulk(self.fields.get(&[key.into(), field.into()]).cloned()),
             [b"FUNCTION", b"DUMP"] => Reply::Bulk(self.functions.clone()),
             // One key on each page.
@@ -94,8 +93,9 @@ impl LocalRedis for Model {
         self.receipts.push(Receipt::of_key(arguments[0]).unwrap());
     }
 
-    fn peek(&self, _: u32, _: &[u8]) -> Option<Peek> {
-        unreachable!("a restore reads whole values")
+    fn peek(&self, database: u32, key: &[u8]) -> Option<Peek> {
+        let (_, expiry) = self.keys.get(&(database, key.into()))?;
+        Some(Peek { expiry: Some(*expiry).filter(|at| *at > 0), string_bytes: None })
     }
 
     fn string(&self, database: u32, key: &[u8]) -> Option<Vec<u8>> {

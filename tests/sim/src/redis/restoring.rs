@@ -154,8 +154,8 @@ impl LocalRedis for Local<'_> {
         self.master.stream.propagate(db, &[&[name.to_bytes()], arguments].concat());
     }
 
-    fn peek(&self, _: u32, _: &[u8]) -> Option<Peek> {
-        unreachable!("a restore reads whole values")
+    fn peek(&self, db: u32, key: &[u8]) -> Option<Peek> {
+        self.master.dataset.dump_key(db, key).map(|(_, expiry)| Peek { expiry, string_bytes: None })
     }
 
     fn string(&self, db: u32, key: &[u8]) -> Option<Vec<u8>> {
