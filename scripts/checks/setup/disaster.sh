@@ -9,13 +9,15 @@ fetch_store() {
     [ -x target/seaweedfs/bin/weed ] || scripts/lib/from-conda.sh "$PWD/target/seaweedfs" seaweedfs=4
 }
 
-# SeaweedFS listens on the switch, and ends with the namespaces.
+# SeaweedFS listens on the switch, and ends with the namespaces. Its parts also talk over sockets with fixed names in /tmp,
+# so it gets its own /tmp. Otherwise the stores of two runs would use each other's parts.
 start_store() {
     mkdir "$machines/store"
     ip addr add "$store_address/24" dev switch
     printf '{"identities": [{"name": "trial", "credentials": [{"accessKey": "trial", "secretKey": "%s"}], "actions": ["Admin"]}]}' \
         "$store_key" >"$machines/store.json"
-    env -i target/seaweedfs/bin/weed -logtostderr server -dir="$machines/store" -ip=127.0.0.1 -ip.bind=127.0.0.1 \
+    bwrap --dev-bind / / --tmpfs /tmp --bind "$PWD" "$PWD" --clearenv \
+        target/seaweedfs/bin/weed -logtostderr server -dir="$machines/store" -ip=127.0.0.1 -ip.bind=127.0.0.1 \
         -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=32 -s3 -s3.config="$machines/store.json" \
         -s3.ip.bind="$store_address" >"$machines/store.log" 2>&1 &
 }
