@@ -85,6 +85,7 @@ pub enum Fact {
     UndercountsBacklog,
 }
 
+#[allow(clippy::large_enum_variant)] // an effect is carried out at once, and never kept in a queue
 pub enum Effect<'a, H: Handles> {
     TellRaft(ToLinks),
     Fill(H::Placeholder, &'a [u8]),
