@@ -221,7 +221,8 @@ impl Stored {
             true => Ok(()),
             false => Err(format!(
                 "nothing is restored, because the download has failed, or does not reach {}. --time names a moment \
-                 that the copy covers",
+                 that the copy covers. If a file stays unreadable, move it out of the copy: another node may have \
+                 saved the same writes",
                 self.time.as_deref().unwrap_or("the last write")
             )),
         }
