@@ -171,9 +171,9 @@ fn new_machines_get_keys_users_settings_and_trust_from_the_copy() {
         give_remote(lab, "c");
         let restore = restore.replace("a b", "c");
         let folder = lab.run("c", "ls b/backups | grep ^raft-");
-        let former = lab.run("c", &format!("ls bucket/redis | grep -vx {folder}"));
+        let former = lab.run("c", &format!("ls bucket/bucket/redis | grep -vx {folder}"));
         // A node that has outlived a recovery keeps the trust in the former folder up to date.
-        lab.run("c", &format!("touch -d tomorrow bucket/redis/{former}/*/trust*"));
+        lab.run("c", &format!("touch -d tomorrow bucket/bucket/redis/{former}/*/trust*"));
         let (code, _, said) = lab.outcome("c", &typed("c", &restore));
         assert!(code == Some(1) && said.lines().last().unwrap().contains(&folder), "{said}");
         let of_former = restore.replace(" --secret", &format!("/{former} --secret"));
