@@ -38,13 +38,11 @@ fn programs_keep_their_connections_when_a_gateway_is_reloaded() {
         assert!(first_pid != second_pid && second_pid != third_pid);
         assert_eq!(lab.run("app", COUNT), "2");
 
-        // The former gateways follow a new authority, which they need when their links are made again.
-        lab.run("a", "redis-raft renew --authority");
-        for _ in 0..3 {
-            lab.run("app", "redis-raft renew --due");
-            lab.run("a", "redis-raft renew --due");
-        }
-        lab.run("a", "redis-raft renew");
+        // The former gateways get the gateway's new login too, which they need when their links are made again.
+        let old_login = lab.run("app", "sed -n 's/^raft.cluster-user //p' app/gateway.conf");
+        lab.run("a", "redis-raft token --gateway");
+        lab.run("app", "redis-raft gateway TOKEN");
+        lab.run("a", &format!("redis-raft cli -e ACL DELUSER {old_login}"));
         lab.kill("a");
         lab.run("a", "redis-raft update");
         assert_eq!([first.call("EXEC"), second.call("EXEC")], ["3", "4"]);
