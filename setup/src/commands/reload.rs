@@ -68,7 +68,14 @@ pub fn run(layout: &Layout) -> Result<()> {
     }
     note(&format!("A new process serves {}. The former one keeps its connections.", configured.address));
     let closed = former.administer(layout).and_then(|mut former| close_redirected_caches(&mut former));
-    closed.map_err(|failure| format!("the former gateway {} {failure}", former.address))
+    // systemd reads the pid file only after a reload that has succeeded, and the new process serves by now.
+    if let Err(failure) = closed {
+        note(&format!(
+            "The former gateway {} {failure}. Restart the programs that use CLIENT TRACKING with REDIRECT.",
+            former.address
+        ));
+    }
+    Ok(())
 }
 
 /// The gateway at two loopback addresses where its port is free.
