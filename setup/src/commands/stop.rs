@@ -113,7 +113,7 @@ fn look_around(node: &Node, own: &mut Connection, claims: bool) -> std::result::
     let status = own.call(&["RAFT.STATUS", "MAP"])?;
     let number = |name| status.field(name).and_then(Reply::number::<u64>);
     let voters = number("voters").unwrap_or_default();
-    let members = if voters == 0 { Vec::new() } else { members::list(own)? };
+    let members = if voters == 0 { Vec::new() } else { members::in_status(&status)? };
     let others = members.into_iter().map(|member| member.address).filter(|address| *address != node.address);
     let sights = look_at_all(node, others.collect());
     let id = number("node_id").unwrap_or_default().to_string();
