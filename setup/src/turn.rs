@@ -26,13 +26,14 @@ pub enum Sight {
     Out,
 }
 
-/// What a node has seen in one look.
+/// The state of the cluster, as a waiting node has found it by asking each member once.
 pub struct Look {
     pub voters: u64,
     pub has_leader: bool,
     /// The address of each other member, and what it is doing.
     pub sights: Vec<(String, Sight)>,
-    /// Whether the cluster serves without this node and the members that are out, or why it does not.
+    /// `Ok` if the cluster would still serve without this node and without the members that are not ready. The error
+    /// has the reason why it would not.
     pub serves_without: Result<()>,
 }
 
@@ -48,7 +49,7 @@ pub enum Verdict {
     },
 }
 
-/// One node's wait. Its times count from its beginning.
+/// The state of one node that waits for its turn. Its times are measured from the start of the wait.
 #[derive(Default)]
 pub struct Wait {
     address: String,
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn node_waits_out_an_election_and_no_longer() {
+    fn node_stops_without_a_turn_after_ten_seconds_without_a_leader() {
         let mut wait = Wait::new("a".into(), PATIENCE);
         let leaderless = Look { has_leader: false, ..look(3, Vec::new()) };
         assert!(matches!(wait.judge(&leaderless, LEADERLESS / 2), Verdict::Wait { .. }));

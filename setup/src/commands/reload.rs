@@ -1,4 +1,4 @@
-//! The reload of a gateway's unit: a new process takes the gateway's address over, and no program loses a connection.
+//! Reloads a gateway: a new process takes its address over, and the open connections stay at the former process.
 //!
 //! The new process starts at a spare loopback address. When it is ready, the running one moves to another spare address,
 //! and the new one to the gateway's. From then on the running one is a *former* gateway. It serves the connections that
@@ -40,7 +40,7 @@ pub fn run(layout: &Layout) -> Result<()> {
     let configured = Configured::read(layout)?.ok_or("this machine has no gateway")?;
     let config = Config::read(&layout.gateway_config)?;
     let bind = config.words("bind");
-    // The two processes could share neither of them.
+    // Two processes cannot share a Unix socket, and a listener on all addresses leaves no spare address.
     if config.value("unixsocket").is_some() || ports::bound_ips(&bind).iter().any(IpAddr::is_unspecified) {
         return Err(
             "a gateway with a Unix socket, or on all addresses, cannot be reloaded: restart it".into()
@@ -94,7 +94,8 @@ fn at(configured: &Configured, ip: IpAddr) -> Configured {
     Configured { address: Address { host: ip.to_string(), ..configured.address }, ..configured.clone() }
 }
 
-/// Nothing listens at `bind` between the first two calls, so both connections are open before.
+/// Moves `running` to the address `spare`, and `new` to `bind`. Nothing listens at `bind` in between, so the caller
+/// opens both connections first.
 fn switch(
     running: &mut Connection,
     new: &mut Connection,

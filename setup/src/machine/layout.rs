@@ -45,7 +45,7 @@ impl Layout {
         }
     }
 
-    /// Like [`Layout::find`], for a command that a unit runs as the server's user.
+    /// Like [`Layout::find`], but does not require root, because systemd runs a gateway's reload as the server's user.
     pub fn find_in_unit(directory: Option<&Path>, server: Option<&Path>) -> Result<Layout> {
         match directory.is_some() || geteuid().is_root() {
             true => Layout::find(directory, server),
